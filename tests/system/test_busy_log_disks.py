@@ -8,8 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from .share_clients import sharing_cluster
-from .three_nodes import NODES
+from .cluster import NODES
 
 pytestmark = pytest.mark.root
 
@@ -22,7 +21,7 @@ def delayed_syncs(cluster, seconds):
     options = ["-f", "-o", os.devnull, "-e", "trace=fsync,fdatasync"]
     options += ["-e", f"inject=fsync,fdatasync:delay_enter={seconds}s"]
     with contextlib.ExitStack() as exits:
-        for process in cluster.nodes.processes.values():
+        for process in cluster.processes.values():
             tracer = subprocess.Popen(["strace", *options, "-p", str(process.pid)], stderr=subprocess.PIPE)
             exits.enter_context(tracer)
             exits.callback(tracer.terminate)
@@ -41,8 +40,10 @@ def lock_until(handle, end):
 
 
 @pytest.mark.parametrize(("delay", "seconds"), [(60, 10), (1, SLOW_SECONDS)], ids=["stall", "slow"])
-def test_clients_keep_their_connections(program, tmp_path, delay, seconds):
-    with sharing_cluster(program, tmp_path) as cluster, ThreadPoolExecutor() as pool:
+def test_clients_keep_their_connections(cluster, delay, seconds):
+    cluster.create()
+    cluster.add_share()
+    with ThreadPoolExecutor() as pool:
         handles = [cluster.client(node).open(f"file{node}") for node in NODES]
         with delayed_syncs(cluster, delay):
             end = time.monotonic() + seconds

@@ -6,10 +6,9 @@ import struct
 import subprocess
 
 import pytest
-from holdclient import Client
 from smbprotocol.exceptions import SMBException, SMBResponseException
 
-from .loop_node import loop_node, run
+from .processes import run
 
 pytestmark = pytest.mark.root
 
@@ -19,14 +18,13 @@ STATUS_UNEXPECTED_IO_ERROR = 0xC00000E9
 
 
 @pytest.fixture
-def node(program, tmp_path_factory, file_system):
-    with loop_node(program, tmp_path_factory.mktemp("fs"), file_system) as node:
-        yield node
+def node(new_loop_node, file_system):
+    return new_loop_node(file_system).create_with_share()
 
 
 @pytest.fixture
 def handle(node):
-    client = node.connect(Client("jane", "secret", "data", node.port))
+    client = node.client()
     handle = client.open("file")
     assert handle.is_persistent()
     handle.write(0, b"acknowledged")

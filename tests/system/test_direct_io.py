@@ -17,14 +17,16 @@ import time
 from pathlib import Path
 
 import pytest
-from holdclient import Client, refused
+from holdclient import refused
 from smbprotocol.exceptions import SMBException
 from smbprotocol.open import CreateOptions, ShareAccess
 
+from .cluster import NODES
 from .file_changes import END_OF_FILE, set_info
-from .loop_node import loop_node, run
+from .processes import run
 from .test_dead_file_systems import shut_down
-from .three_nodes import NODES, three_nodes, until
+from .waiting import until
+from .writer import Writer
 
 pytestmark = pytest.mark.root
 
@@ -33,6 +35,7 @@ POWER_CUTS = int(os.environ.get("POWER_CUTS", "2"))
 BLOCK, BLOCKS, DEPTH = 8192, 256, 32
 STATUS_DISK_FULL = 0xC000007F
 UNBUFFERED = CreateOptions.FILE_NON_DIRECTORY_FILE | CreateOptions.FILE_NO_INTERMEDIATE_BUFFERING
+DATABASE_OPEN = {"options": UNBUFFERED, "share": ShareAccess.FILE_SHARE_READ}
 # At the end of its input, reads one file into the mapping of another. It stays in the kernel while that one is frozen.
 COMMAND_LINE_READER = """
 import mmap, sys
@@ -48,10 +51,13 @@ def block_of(number):
     return struct.pack("<Q", number) * (BLOCK // 8)
 
 
-def open_database(client):
-    handle = client.open("database", options=UNBUFFERED, share=ShareAccess.FILE_SHARE_READ)
+def allocate(handle):
     set_info(handle, END_OF_FILE, struct.pack("<Q", BLOCKS * BLOCK))
     return handle
+
+
+def open_database(client):
+    return allocate(client.open("database", **DATABASE_OPEN))
 
 
 def send_write(handle, block, number):
@@ -113,8 +119,9 @@ class Database:
 
     def __init__(self, cluster, disk):
         self.cluster, self.disk, self.node = cluster, disk, 1
-        self.client = Client("jane", "secret", "data", cluster.smb_port).connect("127.0.0.1", timeout=60)
-        self.handle = open_database(self.client)
+        self.writer = Writer(cluster.client(1), cluster.hosts.address(1), file_name="database", **DATABASE_OPEN)
+        self.client = self.writer.client
+        self.handle = allocate(self.writer.handle)
         self.numbers = itertools.count(1)
         self.possible = collections.defaultdict(lambda: {0})
         self.acknowledged = 0
@@ -147,12 +154,8 @@ class Database:
         until("the client has sent all", lambda: len(self.client.connection.outstanding_requests) >= DEPTH)
 
     def reclaim(self, node):
-        def attempt():
-            with contextlib.suppress(SMBException, OSError, ValueError):
-                return self.handle.reconnect(self.client.connect(f"127.0.0.{node}", timeout=60))
-
         self.node = node
-        until("the handle is reclaimed", attempt)
+        self.writer.reclaim_at(self.cluster.hosts.address(node))
 
     def fail_over(self):
         """Continues on the next node, and restarts the killed one."""
@@ -187,25 +190,18 @@ def is_locked(path):
 
 def assert_no_proof(cluster, node):
     """The other nodes take the release of the one lock as a proof, and the node's next process that of the other."""
-    directory = cluster.directory / f"node{node}"
+    directory = cluster.data_directory(node)
     assert is_locked(directory / "lock")
     assert any(is_locked(path) for path in directory.glob("lives/*.lock"))
 
 
 @pytest.fixture(params=["xfs", "ext4"])
-def database(request, program, tmp_path_factory):
-    directory = tmp_path_factory.mktemp("io")
-    with contextlib.ExitStack() as exits:
-        with three_nodes(program, directory) as cluster:
-            disk = Disk(directory, cluster.volume, request.param)
-            exits.callback(disk.outer_image.unlink)
-            exits.callback(disk.unmount)
-            cluster.create()
-            run(program, "user", "add", "jane", "--config", cluster.config(1), input="secret\n")
-            cluster.administer(1, "share", "add", "data")
-            database = Database(cluster, disk)
-            exits.callback(database.client.drop)
-            yield database
+def database(request, cluster):
+    disk = Disk(cluster.directory, cluster.volume, request.param)
+    cluster.exits.callback(disk.unmount)
+    cluster.create()
+    cluster.add_share()
+    return Database(cluster, disk)
 
 
 def test_a_kill_loses_no_acknowledged_block_and_no_write_lands_after_the_proof(database):
@@ -275,11 +271,10 @@ def test_a_power_cut_loses_no_acknowledged_block(database):
 
 
 @pytest.fixture
-def sole_node(program, tmp_path_factory):
-    with loop_node(program, tmp_path_factory.mktemp("fs"), "xfs") as node:
-        client = node.connect(Client("jane", "secret", "data", node.port))
-        yield node, client
-        client.drop()
+def sole_node(new_loop_node):
+    node = new_loop_node("xfs").create_with_share()
+    client = node.client()
+    return node, client
 
 
 @pytest.mark.parametrize(
@@ -293,7 +288,7 @@ def test_requests_go_through_the_page_cache_if_the_kernel_refuses_them(sole_node
         handle.write(0, block_of(1))
         assert handle.read(0, BLOCK) == block_of(1)
     assert is_cached(node.volume / "database")
-    assert ("fs.aio-max-nr" in (node.directory / "log").read_text()) == (call == "io_setup")
+    assert ("fs.aio-max-nr" in node.log.read_text()) == (call == "io_setup")
 
 
 def test_writes_go_through_the_page_cache_if_others_may_write_too(sole_node):
@@ -306,7 +301,7 @@ def test_writes_go_through_the_page_cache_if_others_may_write_too(sole_node):
 
 def test_a_full_disk_refuses_a_write_into_a_hole(sole_node):
     node, client = sole_node
-    handle = client.open("database", options=UNBUFFERED, share=ShareAccess.FILE_SHARE_READ)
+    handle = client.open("database", **DATABASE_OPEN)
     handle.write((BLOCKS - 1) * BLOCK, block_of(1))
     with (node.volume / "filler").open("wb", 0) as filler:
         for size in (1 << 20, 4096):

@@ -5,18 +5,13 @@ import socket
 
 import pytest
 
-from .three_nodes import NODES, three_nodes, until
+from .cluster import NODES
+from .waiting import until
 
 FLOATING = "192.0.2.10"
 # Ends the process, and waits until it has no threads any more.
 KILL = """kill -KILL {0}
 while [ "$(ls /proc/{0}/task 2>/dev/null | wc -l)" -gt 1 ]; do sleep 0.05; done"""
-
-
-@pytest.fixture
-def cluster(program, tmp_path, request):
-    with three_nodes(program, tmp_path, isolated=bool(request.node.get_closest_marker("root"))) as cluster:
-        yield cluster
 
 
 def fence_settings(cluster, script: str) -> str:
@@ -58,18 +53,20 @@ def test_a_fence_that_hits_another_host_fails(cluster):
     assert "node 2 has written" in output or "node 3 has stopped" in output, output
 
 
-@pytest.mark.root
+@pytest.mark.isolated
 def test_a_firewall_that_only_other_hosts_meet_fails(cluster):
     cluster.create(arbiter=3, settings=fence_settings(cluster, KILL.format("$HOLDFAST_PID")))
-    cluster.drop_packets(f"meta skgid {cluster.group(3)} ip daddr 127.0.0.1 tcp dport {cluster.smb_port}")
+    cluster.hosts.drop_packets(
+        f"meta skgid {cluster.hosts.group(3)} ip daddr 127.0.0.1 tcp dport {cluster.hosts.smb_port}"
+    )
     status, output = drill(cluster, 1, 2)
     assert status == 1 and "FAILED: other hosts cannot connect to node 1" in output, output
 
 
-@pytest.mark.root
+@pytest.mark.isolated
 def test_the_client_follows_the_floating_address(cluster):
-    cluster.shell("ip link add clients type veth peer name switch; ip address add 192.0.2.1/24 dev clients")
-    cluster.shell("ip link set clients up; ip link set switch up")
+    cluster.hosts.shell("ip link add clients type veth peer name switch; ip address add 192.0.2.1/24 dev clients")
+    cluster.hosts.shell("ip link set clients up; ip link set switch up")
     fence = fence_settings(cluster, KILL.format("$HOLDFAST_PID"))
     cluster.create(arbiter=3, settings=f'{fence}[addresses]\ninterface = "clients"')
     cluster.administer(1, "address", "add", FLOATING)
@@ -85,7 +82,7 @@ def test_a_moving_volume_passes_only_if_its_standby_serves(cluster, can_listen):
     standby = 3 - owner
     with contextlib.ExitStack() as stack:
         if not can_listen:
-            stack.enter_context(socket.create_server((f"127.0.0.{standby}", cluster.smb_port)))
+            stack.enter_context(socket.create_server((f"127.0.0.{standby}", cluster.hosts.smb_port)))
         status, output = drill(cluster, standby, owner, seconds=60 if can_listen else 15)
     if can_listen:
         assert status == 0 and "is a standby again" in output, output

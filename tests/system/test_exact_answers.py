@@ -7,8 +7,8 @@ from smbprotocol.connection import Capabilities
 from smbprotocol.header import Smb2Flags, SMB2HeaderRequest
 from smbprotocol.open import CreateDisposition, CreateOptions
 
-from .share_clients import VOLATILE, begin_watch, open_directory, sharing_cluster
-from .three_nodes import PATIENCE_SECONDS, until
+from .share_clients import VOLATILE, begin_watch, open_directory
+from .waiting import PATIENCE_SECONDS, until
 
 ROUNDS = 10
 
@@ -20,9 +20,10 @@ class ReplayHeader(SMB2HeaderRequest):
 
 
 @pytest.fixture(scope="module")
-def cluster(program, tmp_path_factory):
-    with sharing_cluster(program, tmp_path_factory.mktemp("cluster"), "--hidden-names", ".*") as cluster:
-        yield cluster
+def cluster(module_cluster):
+    module_cluster.create()
+    module_cluster.add_share("--hidden-names", ".*")
+    return module_cluster
 
 
 def create_persistently(client, name):
@@ -61,7 +62,7 @@ def test_a_replay_gets_its_persistent_open_on_a_connection_without_that_capabili
 
 @pytest.mark.parametrize("disposition", [CreateDisposition.FILE_OVERWRITE, CreateDisposition.FILE_OVERWRITE_IF])
 def test_a_file_that_only_its_name_hides_can_be_overwritten(cluster, disposition):
-    profile = cluster.nodes.volume / f".profile{disposition}"
+    profile = cluster.volume / f".profile{disposition}"
     profile.write_text("old")
     cluster.client(1).open(profile.name, disposition=disposition, **VOLATILE).close()
     assert profile.read_text() == ""
@@ -73,9 +74,9 @@ def test_why_names_an_open_that_its_client_has_forgotten(cluster):
     client.connect("127.0.0.2", timeout=PATIENCE_SECONDS)
 
     def hint():
-        lines = cluster.nodes.administer(3, "file", "why", "projects/forgotten").stdout.splitlines()
+        lines = cluster.administer(3, "file", "why", "projects/forgotten").stdout.splitlines()
         return [line for line in lines if "NOT RECLAIMED" in line]
 
     (line,) = until("the open is named", hint)
-    cluster.nodes.administer(3, *line.split("`")[1].split()[1:])
+    cluster.administer(3, *line.split("`")[1].split()[1:])
     assert not hint()

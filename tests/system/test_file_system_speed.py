@@ -1,6 +1,5 @@
 """Prints the speed of one node on btrfs beside XFS. Run it with `-s`, a release build, and nothing else."""
 
-import contextlib
 import json
 import os
 import random
@@ -10,7 +9,7 @@ from collections import defaultdict
 
 import pytest
 
-from .loop_node import loop_node, run
+from .processes import run
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
 
@@ -57,23 +56,20 @@ def measure_disk(node):
         yield name, json.loads(report)["measurements"][0]["operations_per_second"]
 
 
-def test_btrfs_beside_xfs(program, tmp_path_factory):
+def test_btrfs_beside_xfs(new_loop_node, tmp_path_factory):
     local = tmp_path_factory.mktemp("local")
     create_local_tree(local / "tree")
     (local / "read").mkdir()
     rates = defaultdict(lambda: defaultdict(list))
-    with contextlib.ExitStack() as exits:
-        nodes = {}
-        for name, options in SHARES.items():
-            share = ("--path", "data", "--create-directory", *options)
-            node = loop_node(program, tmp_path_factory.mktemp("fs"), name, *share, image_bytes=4 << 30)
-            nodes[name] = exits.enter_context(node)
-            device = run("findmnt", "--noheadings", "--output", "SOURCE", nodes[name].volume).strip()
-            run("losetup", "--direct-io=on", device)
-        for _ in range(ROUNDS):
-            for name, node in nodes.items():
-                for work, rate in (*measure_tree(node, local), *measure_disk(node)):
-                    rates[work][name].append(rate)
+    nodes = {}
+    for name, options in SHARES.items():
+        nodes[name] = new_loop_node(name, 4 << 30).create_with_share("--path", "data", "--create-directory", *options)
+        device = run("findmnt", "--noheadings", "--output", "SOURCE", nodes[name].volume).strip()
+        run("losetup", "--direct-io=on", device)
+    for _ in range(ROUNDS):
+        for name, node in nodes.items():
+            for work, rate in (*measure_tree(node, local), *measure_disk(node)):
+                rates[work][name].append(rate)
     for work, measured in rates.items():
         xfs, btrfs = (statistics.median(measured[name]) for name in SHARES)
         print(f"| {work} | {xfs:,.0f} | {btrfs:,.0f} | {btrfs / xfs:.2f} |")

@@ -5,8 +5,9 @@ import struct
 
 import pytest
 
-from .dev.control import PATIENCE_SECONDS, dev_cluster
-from .loop_node import empty_loop_node
+from .dev.control import dev_cluster
+from .loop_node import NODE
+from .waiting import PATIENCE_SECONDS
 
 MULTI_CHANNEL = 0x08
 PERSISTENT_HANDLES = 0x10
@@ -32,11 +33,10 @@ def test_dev_offers_multichannel_only_at_the_addresses_of_its_nodes(program, tmp
 
 
 @pytest.mark.root
-def test_a_node_with_a_public_address_offers_no_multichannel(program, tmp_path_factory):
-    with empty_loop_node(program, tmp_path_factory.mktemp("fs"), "ext4") as node:
-        assert offers_multichannel("127.0.0.1", node.port)
-        node.process.terminate()
-        node.process.wait()
-        node.config.write_text(node.config.read_text().replace("[smb]", '[smb]\npublic_addresses = ["203.0.113.7"]'))
-        node.start()
-        assert not offers_multichannel("127.0.0.1", node.port)
+def test_a_node_with_a_public_address_offers_no_multichannel(new_loop_node):
+    node = new_loop_node("ext4").create()
+    assert offers_multichannel("127.0.0.1", node.port)
+    node.cluster.stop(NODE)
+    node.config.write_text(node.config.read_text().replace("[smb]", '[smb]\npublic_addresses = ["203.0.113.7"]'))
+    node.start()
+    assert not offers_multichannel("127.0.0.1", node.port)

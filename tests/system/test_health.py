@@ -7,21 +7,15 @@ import socket
 
 import pytest
 
-from .three_nodes import NODES, three_nodes
+from .cluster import NODES
 
 SERVERS = (1, 2)
 ARBITER = 3
 DETECTION_SECONDS = 30
 
 
-@pytest.fixture
-def cluster(program, tmp_path, request):
-    with three_nodes(program, tmp_path, isolated=bool(request.node.get_closest_marker("root"))) as cluster:
-        yield cluster
-
-
 def test_a_dead_arbiter_is_named_by_status_metrics_doctor_and_drain(cluster):
-    cluster.create(arbiter=ARBITER)
+    cluster.create(arbiter=ARBITER, metrics=True)
     status = cluster.status(2)
     assert status["voters"] == {"total": 3, "reached": 3, "tolerable_losses": 1, "no_tolerable_loss_since": None}
     assert status["nodes"][2]["program"] == status["program"]
@@ -58,9 +52,9 @@ def test_an_arbiter_that_hangs_is_not_taken_for_running(cluster):
 
 
 def test_silent_connections_give_way_to_monitoring(cluster):
-    cluster.create()
+    cluster.create(metrics=True)
     with contextlib.ExitStack() as stack:
-        address = ("127.0.0.1", cluster.metrics_port)
+        address = ("127.0.0.1", cluster.hosts.metrics_port)
         silent = [stack.enter_context(socket.create_connection(address)) for _ in range(32)]
         assert cluster.metrics(1)
         # The server's timeout for a request would have closed both.
@@ -92,26 +86,26 @@ def test_a_failing_schedule_of_snapshots_is_a_warning(cluster):
     cluster.await_verdict(NODES, "OK")
 
 
-@pytest.mark.root
+@pytest.mark.isolated
 def test_a_volume_is_a_warning_from_90_percent_on(cluster):
-    cluster.shell(f"mount -t tmpfs -o size=20M tmpfs {cluster.volume}; fallocate -l 17M {cluster.volume}/most")
+    cluster.hosts.shell(f"mount -t tmpfs -o size=20M tmpfs {cluster.volume}; fallocate -l 17M {cluster.volume}/most")
     cluster.create(arbiter=ARBITER)
-    cluster.shell(f"fallocate -l 1M {cluster.volume}/rest")
+    cluster.hosts.shell(f"fallocate -l 1M {cluster.volume}/rest")
     cluster.await_verdict(NODES, "WARNING", "volume 1 is nearly full", DETECTION_SECONDS)
-    cluster.shell(f"! cat /dev/zero >{cluster.volume}/rest")
+    cluster.hosts.shell(f"! cat /dev/zero >{cluster.volume}/rest")
     cluster.await_verdict(NODES, "WARNING", "volume 1 is full", DETECTION_SECONDS)
-    cluster.shell(f"rm {cluster.volume}/rest")
+    cluster.hosts.shell(f"rm {cluster.volume}/rest")
     cluster.await_verdict(NODES, "OK")
 
 
-@pytest.mark.root
+@pytest.mark.isolated
 def test_a_broken_link_between_followers_is_named_on_every_host(cluster):
     cluster.create()
     leader = cluster.status(1)["leader"]
     source, destination = (node for node in NODES if node != leader)
-    cluster.drop_packets(
-        f"meta skgid {cluster.group(source)} ip daddr 127.0.0.{destination} tcp dport {cluster.peer_port}"
+    cluster.hosts.drop_packets(
+        f"meta skgid {cluster.hosts.group(source)} ip daddr 127.0.0.{destination} tcp dport {cluster.hosts.peer_port}"
     )
     cluster.await_verdict(NODES, "WARNING", f"node {source} does not reach node {destination}", DETECTION_SECONDS)
-    cluster.shell("nft delete table ip test")
+    cluster.hosts.shell("nft delete table ip test")
     cluster.await_verdict(NODES, "OK")

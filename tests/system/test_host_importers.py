@@ -6,11 +6,10 @@ import select
 import struct
 
 import pytest
-from holdclient import Client
 from smbprotocol.open import CreateDisposition
 
-from .loop_node import TIMEOUT_SECONDS, loop_node
 from .share_clients import VOLATILE
+from .waiting import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.root
 
@@ -40,21 +39,21 @@ def read_events(watch, seconds):
 
 
 @pytest.mark.parametrize("file_system", ["xfs", "ext4", "btrfs"])
-def test_an_upload_is_reported_once_and_by_its_name(program, tmp_path, file_system):
-    with loop_node(program, tmp_path, file_system) as node:
-        inbox = node.volume / "inbox"
-        inbox.mkdir()
-        for name in UPLOADS:
-            if name.startswith("overwritten"):
-                (inbox / name).write_bytes(b"old")
-        client = node.connect(Client("jane", "secret", "data", node.port))
-        libc = ctypes.CDLL(None)
-        with os.fdopen(libc.inotify_init(), "rb", buffering=0) as watch:
-            assert libc.inotify_add_watch(watch.fileno(), bytes(inbox), CLOSE_WRITE | MOVED_TO) >= 0
-            for name, how in UPLOADS.items():
-                handle = client.open(f"inbox\\{name}", **how)
-                handle.write(0, b"scan")
-                assert read_events(watch, QUIET_SECONDS) == [], name
-                handle.close()
-                assert read_events(watch, TIMEOUT_SECONDS) == [(CLOSE_WRITE, name)]
-        client.drop()
+def test_an_upload_is_reported_once_and_by_its_name(new_loop_node, file_system):
+    node = new_loop_node(file_system).create_with_share()
+    inbox = node.volume / "inbox"
+    inbox.mkdir()
+    for name in UPLOADS:
+        if name.startswith("overwritten"):
+            (inbox / name).write_bytes(b"old")
+    client = node.client()
+    libc = ctypes.CDLL(None)
+    with os.fdopen(libc.inotify_init(), "rb", buffering=0) as watch:
+        assert libc.inotify_add_watch(watch.fileno(), bytes(inbox), CLOSE_WRITE | MOVED_TO) >= 0
+        for name, how in UPLOADS.items():
+            handle = client.open(f"inbox\\{name}", **how)
+            handle.write(0, b"scan")
+            assert read_events(watch, QUIET_SECONDS) == [], name
+            handle.close()
+            assert read_events(watch, PATIENCE_SECONDS) == [(CLOSE_WRITE, name)]
+    client.drop()

@@ -19,14 +19,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from devcluster import DevCluster
 from manual.examples import DOCS, TASK_PAGES, shape
-from runner import new_client
+
+from .cluster import NODES, Cluster
+from .waiting import PATIENCE_SECONDS, until
 
 README = DOCS.parent / "README.md"
-NODES = (1, 2, 3)
-# A limit for a command that hangs, not a demand for speed.
-TIMEOUT_SECONDS = 120
 EXAMPLE_CLUSTER_ID = "6f3755a6-d620-4f81-9bae-6b49b0f9287d"
 # The tests of its feature have the storage that this section needs.
 SKIPPED_SECTIONS = ("Size limit",)
@@ -41,10 +39,10 @@ REMOTE_COMMANDS = """
 scp() { cp "$@"; }
 ssh() {
     [ "${*:2}" = "systemctl reload holdfast" ]
-    local node=$CLUSTER/node${1#root@host} loads
-    loads=$(grep -c "loaded the certificates again" "$node/log" || true)
-    kill -HUP "$(cat "$node/pid")"
-    until [ "$(grep -c "loaded the certificates again" "$node/log")" -gt "$loads" ]; do sleep 0.05; done
+    local node=$CLUSTER/node${1#root@host} pid=PID${1#root@host} loads
+    loads=$(grep -c "loaded the certificates again" "$node.log" || true)
+    kill -HUP "${!pid}"
+    until [ "$(grep -c "loaded the certificates again" "$node.log")" -gt "$loads" ]; do sleep 0.05; done
 }
 """
 
@@ -57,34 +55,28 @@ def blocks(page: str, section: str | None = None) -> Iterator[tuple[str, str]]:
             yield from ((language, textwrap.dedent(code)) for _, language, code in BLOCK.findall(text))
 
 
-class ManualCluster(DevCluster):
-    user = "jane"
-
-
 class Administrator:
     """A shell on the host of node 1."""
 
-    def __init__(self, cluster: DevCluster, program: Path, directory: Path):
+    def __init__(self, cluster: Cluster, directory: Path):
         self.cluster = cluster
         self.directory = directory
-        self.root = cluster.dir / "cluster"
+        self.root = cluster.directory
         (directory / "bin").mkdir()
-        (directory / "bin/holdfast").symlink_to(program)
+        (directory / "bin/holdfast").symlink_to(cluster.programs[1])
         self.environment = os.environ | {
             "PATH": f"{directory}/bin:{os.environ['PATH']}",
-            "HOLDFAST_CONFIG": str(cluster.node_dir(1) / "node.toml"),
+            "HOLDFAST_CONFIG": str(cluster.config(1)),
             "CLUSTER": str(self.root),
             "NO_COLOR": "1",
         }
+        self.environment |= {f"PID{node}": str(process.pid) for node, process in cluster.processes.items()}
 
     def localize(self, script: str) -> str:
         """Replaces the paths and the id of the manual's cluster by those of this one."""
         script = script.replace("/root/authority", f"{self.root}/authority")
-        script = re.sub(r"root@host(\S+):/etc/holdfast/certificates", rf"{self.root}/certificates/node\1", script)
-        if EXAMPLE_CLUSTER_ID in script:
-            cluster_id = re.search(r"^cluster .*\((.*)\)", self.cluster.status(1), re.MULTILINE)[1]
-            script = script.replace(EXAMPLE_CLUSTER_ID, cluster_id)
-        return script
+        script = re.sub(r"root@host(\S+):/etc/holdfast/certificates", rf"{self.root}/certificates\1", script)
+        return script.replace(EXAMPLE_CLUSTER_ID, self.cluster.id)
 
     def run(self, script: str) -> str:
         """Runs a script on a terminal, answers its questions, and returns what it has printed."""
@@ -96,7 +88,7 @@ class Administrator:
         os.close(terminal)
         try:
             output = converse(controller)
-            assert process.wait(TIMEOUT_SECONDS) == 0, f"{script}\nfails with:\n{output}"
+            assert process.wait(PATIENCE_SECONDS) == 0, f"{script}\nfails with:\n{output}"
         finally:
             # This hangs up on whatever still runs.
             os.close(controller)
@@ -115,14 +107,14 @@ class Administrator:
                     assert shape(printed) == shape(shown), f"`{command}` prints:\n{printed}"
 
     def read_certificates(self) -> list[dict]:
-        command = "holdfast cluster certificates status --json --dir $CLUSTER/certificates/node{}"
+        command = "holdfast cluster certificates status --json --dir $CLUSTER/certificates{}"
         return [json.loads(self.run(command.format(node))) for node in NODES]
 
 
 def converse(controller: int) -> str:
     """Reads a terminal until all its programs have ended."""
     output = b""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
+    deadline = time.monotonic() + PATIENCE_SECONDS
     # Linux reports the end as an error.
     with contextlib.suppress(OSError):
         while True:
@@ -134,19 +126,11 @@ def converse(controller: int) -> str:
     return output.decode().replace("\r\n", "\n")
 
 
-@pytest.fixture(autouse=True)
-def program_for_dev_cluster(program, monkeypatch):
-    monkeypatch.setenv("HOLDFAST_BIN", str(program))
-
-
 @pytest.fixture
-def administrator(program, tmp_path) -> Iterator[Administrator]:
-    with ManualCluster(extra=["--tls"]) as cluster:
-        administrator = Administrator(cluster, program, tmp_path)
-        administrator.run(f"holdfast share remove {cluster.share}")
-        administrator.run("holdfast share add projects --path projects --create-directory")
-        cluster.share = "projects"
-        yield administrator
+def administrator(cluster, tmp_path) -> Administrator:
+    cluster.create(certificates=True)
+    cluster.add_share("--path", "projects", "--create-directory")
+    return Administrator(cluster, tmp_path)
 
 
 def test_every_task_page_has_a_test():
@@ -168,12 +152,8 @@ def test_users_and_their_access(administrator):
 
 
 def test_a_blocked_file_is_found_and_closed(administrator):
-    client = new_client(administrator.cluster, 2)
-    try:
-        client.open("plan.odt", lease=0, share=0)
-        administrator.follow(blocks("files.md"))
-    finally:
-        client.drop()
+    administrator.cluster.client(2).open("plan.odt", lease=0, share=0)
+    administrator.follow(blocks("files.md"))
 
 
 def test_certificates_are_issued_and_renewed(administrator):
@@ -196,9 +176,9 @@ def test_the_ca_is_replaced(administrator, is_lost):
     for old, new in zip(before, administrator.read_certificates(), strict=True):
         assert len(new["authorities"]) == 1
         assert old["authorities"] != new["authorities"]
-    administrator.cluster.wait_all()
+    administrator.cluster.await_listening(*NODES)
     for node in NODES:
-        administrator.run(f"holdfast group add through-{node} --config $CLUSTER/node{node}/node.toml")
+        administrator.run(f"holdfast group add through-{node} --config $CLUSTER/node{node}.toml")
 
 
 def assert_readme_shows(first_line: str, printed: str) -> None:
@@ -216,19 +196,19 @@ def test_readme_shows_what_dev_prints(program):
         printed = ""
         while "Ctrl-C" not in printed and (line := dev.stdout.readline()):
             printed += line
-        dev.communicate(timeout=TIMEOUT_SECONDS)
+        dev.communicate(timeout=PATIENCE_SECONDS)
     # Any node may lead.
     assert_readme_shows("Holdfast: ", re.sub(r" +leads$", "", printed, flags=re.MULTILINE))
 
 
-def test_readme_shows_the_drill_of_a_moving_volume(program, tmp_path):
-    with ManualCluster(extra=["--moving-volume"]) as cluster:
-        administrator = Administrator(cluster, program, tmp_path)
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while not (standby := re.search(r"standby node (\d)", administrator.run("holdfast volume list"))):
-            assert time.monotonic() < deadline, "the volume has no standby"
-            time.sleep(0.1)
-        printed = administrator.run(f"holdfast drill --yes --config $CLUSTER/node{standby[1]}/node.toml")
+def test_readme_shows_the_drill_of_a_moving_volume(cluster, tmp_path):
+    cluster.create(arbiter=3, settings='[volume.device]\ntype = "emulated"')
+    cluster.add_share()
+    administrator = Administrator(cluster, tmp_path)
+    standby = until(
+        "there is a standby", lambda: re.search(r"standby node (\d)", administrator.run("holdfast volume list"))
+    )
+    printed = administrator.run(f"holdfast drill --yes --config {cluster.config(int(standby[1]))}")
     assert_readme_shows("host2# holdfast drill", printed)
 
 

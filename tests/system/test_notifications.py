@@ -1,13 +1,12 @@
 """The maintenance services of three hosts report a problem once, and once more when it is over."""
 
-import contextlib
 import re
-import subprocess
 import time
 
 import pytest
 
-from .three_nodes import NODES, three_nodes, until
+from .cluster import NODES
+from .waiting import until
 
 ARBITER = 3
 PATIENCE = 6
@@ -41,9 +40,7 @@ class Services:
         return ["maintenance", command, "--state-directory", self.cluster.directory / f"state{node}"]
 
     def start(self, node):
-        with (self.cluster.directory / f"maintenance{node}.log").open("a") as log:
-            line = [self.cluster.program, *self.arguments(node, "serve"), "--config", self.cluster.config(node)]
-            self.processes[node] = subprocess.Popen(line, stdout=log, stderr=log)
+        self.processes[node] = self.cluster.start_service(node, "maintenance", *self.arguments(node, "serve"))
 
     def stop(self, node):
         process = self.processes.pop(node)
@@ -72,18 +69,16 @@ def patience():
 
 
 @pytest.fixture
-def services(program, tmp_path, patience):
-    with three_nodes(program, tmp_path) as cluster, contextlib.ExitStack() as exits:
-        cluster.create(arbiter=ARBITER)
-        services = Services(cluster, patience)
-        exits.callback(lambda: [services.stop(node) for node in list(services.processes)])
-        for node in NODES:
-            services.start(node)
-        until("the service reports", lambda: "nobody is told" in cluster.run(1, "status").stdout)
-        for node in NODES:
-            services.configure(node)
-        services.await_notifiers()
-        yield services
+def services(cluster, patience):
+    cluster.create(arbiter=ARBITER)
+    services = Services(cluster, patience)
+    for node in NODES:
+        services.start(node)
+    until("the service reports", lambda: "nobody is told" in cluster.run(1, "status").stdout)
+    for node in NODES:
+        services.configure(node)
+    services.await_notifiers()
+    return services
 
 
 def test_a_lost_node_is_reported_once_also_across_a_restart_of_the_sender(services):

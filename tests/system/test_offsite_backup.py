@@ -9,11 +9,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from holdclient import Client
 
 from .file_changes import create_old_file, create_tree, describe_tree, differences
-from .loop_node import empty_loop_node, loop_node, run
-from .three_nodes import free_ports, until
+from .loop_node import NODE
+from .processes import free_ports, run
+from .waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -103,30 +103,25 @@ class Backup:
 
 
 @pytest.fixture
-def backup(program, tmp_path_factory, request):
+def backup(new_loop_node, program, tmp_path_factory, request):
     with contextlib.ExitStack() as exits:
         site = OtherSite(program, tmp_path_factory.mktemp("site"), exits, getattr(request, "param", VOLUME_BYTES))
-        node = loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs", *SUBVOLUME, image_bytes=VOLUME_BYTES)
-        backup = Backup(exits.enter_context(node), site)
+        backup = Backup(new_loop_node("btrfs", VOLUME_BYTES).create_with_share(*SUBVOLUME), site)
         backup.set_up()
         yield backup
 
 
-def connect(node, share="data"):
-    return node.connect(Client("jane", "secret", share, node.port))
-
-
-def test_a_new_cluster_gets_all_files_users_and_limits(backup, program, tmp_path_factory):
+def test_a_new_cluster_gets_all_files_users_and_limits(new_loop_node, backup):
     old = backup.node
     old.command("share", "add", "plain", "--path", "plain", "--create-directory")
     old.command("share", "add", "odd", "--path", ODD_PATH, "--create-directory", "--size-limit", "50MiB")
     shares = ("data", "plain", "odd")
     for share in shares:
-        create_tree(connect(old, share))
+        create_tree(old.client(share))
     backup.copy()
     for share in shares:
         old.command("acl", "set", f"{share}/tree/sub dir", "--read", "Everyone")
-        create_old_file(connect(old, share), r"tree\later")
+        create_old_file(old.client(share), r"tree\later")
     old.command("snapshot", "create")
     backup.copy()
     assert not list(old.volume.glob(".holdfast-snapshots/*/.holdfast/backup/*-*/*")), "a snapshot has the backup's"
@@ -134,18 +129,18 @@ def test_a_new_cluster_gets_all_files_users_and_limits(backup, program, tmp_path
     assert b"jane" not in (newest / "settings.toml.age").read_bytes()
     assert "has the share" in backup.restore(old, "--without-settings").stdout
 
-    with empty_loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs") as new:
-        run("age-keygen", "-o", new.directory / "other.key")
-        assert "does not decrypt" in backup.restore(new, "--recovery-key", new.directory / "other.key").stdout
-        restored = backup.restore(new, "--recovery-key", backup.recovery_key)
-        assert restored.returncode == 0, restored.stdout
-        assert "has files" in backup.restore(new, "--without-settings").stdout
-        new.command("cluster", "import", new.directory / "settings.toml", "--yes")
-        for share in shares:
-            assert differences(describe_tree(connect(old, share)), describe_tree(connect(new, share))) == []
-        limits = run("btrfs", "qgroup", "show", "--raw", "-r", new.volume)
-        assert str(900 << 20) in limits and str(50 << 20) in limits
-        assert not (new.volume / ".holdfast/backup/settings.json").exists()
+    new = new_loop_node("btrfs").create()
+    run("age-keygen", "-o", new.directory / "other.key")
+    assert "does not decrypt" in backup.restore(new, "--recovery-key", new.directory / "other.key").stdout
+    restored = backup.restore(new, "--recovery-key", backup.recovery_key)
+    assert restored.returncode == 0, restored.stdout
+    assert "has files" in backup.restore(new, "--without-settings").stdout
+    new.command("cluster", "import", new.directory / "settings.toml", "--yes")
+    for share in shares:
+        assert differences(describe_tree(old.client(share)), describe_tree(new.client(share))) == []
+    limits = run("btrfs", "qgroup", "show", "--raw", "-r", new.volume)
+    assert str(900 << 20) in limits and str(50 << 20) in limits
+    assert not (new.volume / ".holdfast/backup/settings.json").exists()
 
 
 def test_the_recovery_key_changes_only_on_request(backup):
@@ -219,7 +214,7 @@ def stream_of(name, *commands):
 
 
 def test_the_key_of_the_cluster_cannot_touch_a_copy(backup):
-    create_tree(connect(backup.node))
+    create_tree(backup.node.client())
     backup.copy()
     (copy,) = backup.site.copies()
     top = backup.site.copies_directory
@@ -276,16 +271,12 @@ def test_a_full_or_absent_target_is_reported_and_costs_no_snapshots(backup):
     assert "Connection refused" in backup.attempt().stdout
     assert len(backup.snapshots()) == 2 and len(site.copies()) == 1
 
-    line = [node.program, "maintenance", "serve", *backup.state, "--config", node.config]
-    with subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as service:
-        try:
-            until("the status warns", lambda: "backup of volume 1 fails" in node.attempt("status", "--check").stdout)
-            site.start()
-            backup.set_up(every="2s")
-            until("the schedule makes copies", lambda: len(site.copies()) >= 3)
-            assert "the latest copy is of" in node.command("status")
-            node.command("backup", "stop", *backup.state)
-            until("the status forgets the backup", lambda: "backup " not in node.command("status"))
-        finally:
-            service.kill()
+    node.cluster.start_service(NODE, "maintenance", "maintenance", "serve", *backup.state)
+    until("the status warns", lambda: "backup of volume 1 fails" in node.attempt("status", "--check").stdout)
+    site.start()
+    backup.set_up(every="2s")
+    until("the schedule makes copies", lambda: len(site.copies()) >= 3)
+    assert "the latest copy is of" in node.command("status")
+    node.command("backup", "stop", *backup.state)
+    until("the status forgets the backup", lambda: "backup " not in node.command("status"))
     assert not backup.snapshots()

@@ -2,13 +2,14 @@
 
 import pytest
 
-from .three_nodes import NODES, PATIENCE_SECONDS, three_nodes
+from .cluster import NODES
+from .waiting import PATIENCE_SECONDS
 
 
 @pytest.mark.parametrize("arbiter", [None, 3], ids=["servers", "arbiter"])
-def test_an_orderly_stop_logs_no_error(program, tmp_path, arbiter):
+def test_an_orderly_stop_logs_no_error(cluster, arbiter):
     def stop(nodes):
-        logs = {node: tmp_path / f"node{node}.log" for node in nodes}
+        logs = {node: cluster.log(node) for node in nodes}
         starts = {node: log.stat().st_size for node, log in logs.items()}
         for node in nodes:
             cluster.processes[node].terminate()
@@ -18,10 +19,9 @@ def test_an_orderly_stop_logs_no_error(program, tmp_path, arbiter):
             errors.extend(line for line in lines if " ERROR " in line)
 
     errors = []
-    with three_nodes(program, tmp_path) as cluster:
-        cluster.create(arbiter=arbiter)
-        for nodes in [(1,), (2,), (3,), NODES, NODES, NODES]:
-            cluster.restart_ended_nodes()
-            cluster.await_verdict(NODES, "OK")
-            stop(nodes)
+    cluster.create(arbiter=arbiter)
+    for nodes in [(1,), (2,), (3,), NODES, NODES, NODES]:
+        cluster.restart_ended_nodes()
+        cluster.await_verdict(NODES, "OK")
+        stop(nodes)
     assert not errors, "\n".join(errors)

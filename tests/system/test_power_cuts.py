@@ -5,7 +5,6 @@ import struct
 import time
 
 import pytest
-from holdclient import Client
 from smbprotocol.open import CreateDisposition, CreateOptions
 
 from .file_changes import (
@@ -23,7 +22,8 @@ from .file_changes import (
     set_basic,
     set_info,
 )
-from .loop_node import IN_SUBVOLUME, loop_node, run
+from .loop_node import IN_SUBVOLUME
+from .processes import run
 
 pytestmark = pytest.mark.root
 
@@ -117,28 +117,27 @@ def describe(volume, name):
 
 
 @pytest.mark.parametrize(("file_system", "share"), [("xfs", ()), ("ext4", ()), ("btrfs", ()), ("btrfs", IN_SUBVOLUME)])
-def test_a_power_cut_undoes_nothing_that_was_acknowledged(program, tmp_path_factory, file_system, share):
-    directory = tmp_path_factory.mktemp("fs")
+def test_a_power_cut_undoes_nothing_that_was_acknowledged(new_loop_node, file_system, share):
     acknowledged = {}
-    with loop_node(program, directory, file_system, *share) as node:
-        client = node.connect(Client("jane", "secret", "data", node.port))
-        for kind, change in CHANGES.items():
-            name = f"{kind}-"
-            create_old_file(client, name)
-            run("sync", "--file-system", node.volume)
-            change(client, name)
-            # The image has only what the file system has written to its disk.
-            run("cp", "--sparse=always", node.image, directory / kind)
-            acknowledged[kind] = describe(node.volume, name)
-        client.drop()
+    node = new_loop_node(file_system).create_with_share(*share)
+    client = node.client()
+    for kind, change in CHANGES.items():
+        name = f"{kind}-"
+        create_old_file(client, name)
+        run("sync", "--file-system", node.volume)
+        change(client, name)
+        # The image has only what the file system has written to its disk.
+        run("cp", "--sparse=always", node.image, node.directory / kind)
+        acknowledged[kind] = describe(node.volume, name)
+    client.drop()
+    node.stop_and_unmount()
     undone = []
     for kind in CHANGES:
-        run("mount", "-o", "loop", directory / kind, node.volume)
+        run("mount", "-o", "loop", node.directory / kind, node.volume)
         try:
             recovered = describe(node.volume, f"{kind}-")
         finally:
             run("umount", node.volume)
-            (directory / kind).unlink()
         # The file of a removed stream may return. Nothing leads to it, and it is collected later.
         returned = {fact for fact in recovered - acknowledged[kind] if fact[1] != "stream"}
         lost = acknowledged[kind] - recovered

@@ -7,18 +7,19 @@ import stat
 
 import pytest
 
-from .loop_node import IN_SUBVOLUME, loop_node, run
+from .loop_node import IN_SUBVOLUME
+from .processes import run
 
 pytestmark = pytest.mark.root
 
 
 @pytest.fixture
-def node(program, tmp_path_factory):
-    with loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs", *IN_SUBVOLUME) as node:
-        node.command("share", "deny", "data", "Everyone")
-        for number in range(40):
-            (node.volume / f"data/{number}").write_text("old")
-        yield node
+def node(new_loop_node):
+    node = new_loop_node("btrfs").create_with_share(*IN_SUBVOLUME)
+    node.command("share", "deny", "data", "Everyone")
+    for number in range(40):
+        (node.volume / f"data/{number}").write_text("old")
+    return node
 
 
 def nest(directory, name, depth):

@@ -5,25 +5,26 @@ import itertools
 
 import pytest
 
-from .share_clients import VOLATILE, open_directory, sharing_cluster
-from .three_nodes import until
+from .share_clients import VOLATILE, open_directory
+from .waiting import until
 
 FILES = 20
 NAMES = map(str, itertools.count())
 
 
 @pytest.fixture
-def cluster(program, tmp_path):
-    with sharing_cluster(program, tmp_path) as cluster:
-        yield cluster
+def cluster(cluster):
+    cluster.create(metrics=True)
+    cluster.add_share()
+    return cluster
 
 
 def routes_of_creates(cluster, client, **how) -> collections.Counter:
     """How many commands have taken each route on node 1, by reason or as "delegated"."""
-    before = cluster.nodes.metrics(1)
+    before = cluster.metrics(1)
     for name in itertools.islice(NAMES, FILES):
         client.open(name, **how).close()
-    grown = {name: value - before.get(name, 0) for name, value in cluster.nodes.metrics(1).items()}
+    grown = {name: value - before.get(name, 0) for name, value in cluster.metrics(1).items()}
     routes = {name.split('"')[1]: count for name, count in grown.items() if "logged_commands_total" in name}
     return collections.Counter(routes, delegated=grown["holdfast_delegated_commands_total"])
 

@@ -3,11 +3,10 @@
 import struct
 
 import pytest
-from holdclient import Client, refused
+from holdclient import refused
 from smbprotocol.ioctl import IOCTLFlags, SMB2IOCTLRequest
 
 from .file_changes import END_OF_FILE, exchange, set_info
-from .loop_node import loop_node
 
 pytestmark = pytest.mark.root
 
@@ -19,14 +18,13 @@ MIB = 1 << 20
 
 
 @pytest.fixture
-def node(program, tmp_path_factory, file_system):
-    with loop_node(program, tmp_path_factory.mktemp("fs"), file_system, image_bytes=600 * MIB) as node:
-        yield node
+def node(new_loop_node, file_system):
+    return new_loop_node(file_system, 600 * MIB).create_with_share()
 
 
 @pytest.fixture
 def handle(node):
-    client = node.connect(Client("jane", "secret", "data", node.port))
+    client = node.client()
     yield client.open("file")
     client.drop()
 

@@ -4,7 +4,7 @@ import json
 import os
 
 import pytest
-from holdclient import Client, refused
+from holdclient import refused
 from smbprotocol.open import CreateOptions
 
 from .file_changes import (
@@ -21,7 +21,8 @@ from .file_changes import (
     open_file,
     set_info,
 )
-from .loop_node import IN_SUBVOLUME, loop_node, run
+from .loop_node import IN_SUBVOLUME, NODE
+from .processes import run
 
 pytestmark = pytest.mark.root
 
@@ -30,14 +31,9 @@ STATUS_ACCESS_DENIED = 0xC0000022
 
 
 @pytest.fixture
-def node(program, tmp_path_factory):
+def node(new_loop_node):
     options = (*IN_SUBVOLUME, "--snapshot-every", "1d", "--snapshot-keep", "3")
-    with loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs", *options) as node:
-        yield node
-
-
-def connect(node, share="data"):
-    return node.connect(Client("jane", "secret", share, node.port))
+    return new_loop_node("btrfs").create_with_share(*options)
 
 
 def test_one_command_makes_the_subvolume_its_limit_and_its_schedule(node):
@@ -51,7 +47,7 @@ def test_one_command_makes_the_subvolume_its_limit_and_its_schedule(node):
 
 def test_a_new_object_has_no_name_until_it_is_complete(node):
     """Every attempt to store metadata fails. An object created under its name would have to be removed again."""
-    client = connect(node)
+    client = node.client()
     open_file(client, "first").close()
     before = (node.volume / "data").stat().st_mtime_ns
     with node.injected("fsetxattr", "error=EDQUOT", None):
@@ -63,21 +59,20 @@ def test_a_new_object_has_no_name_until_it_is_complete(node):
 
 
 def test_a_replaced_file_stays_open_across_a_restart(node):
-    client = connect(node)
+    client = node.client()
     old = open_file(client, "document", lease=None)
     old.write(0, b"old")
     new = open_file(client, "document.new", **PLAIN)
     new.write(0, b"new")
     give_name(new, "document", replace=True)
-    node.process.kill()
-    node.process.wait()
+    node.cluster.kill(NODE)
     node.start()
     assert old.reconnect(node.connect(client)).read(0, 3) == b"old"
     assert (node.volume / "data/document").read_bytes() == b"new"
 
 
 def test_a_link_and_a_directory_replace_a_file(node):
-    client = connect(node)
+    client = node.client()
     for name in ("a", "b", "c"):
         open_file(client, name, **PLAIN).close()
     give_name(open_file(client, "a", **PLAIN), "b", LINK, replace=True)
@@ -87,7 +82,7 @@ def test_a_link_and_a_directory_replace_a_file(node):
 
 def test_a_client_can_remove_a_subvolume_in_its_share(node):
     run("btrfs", "subvolume", "create", node.volume / "data/nested")
-    client = connect(node)
+    client = node.client()
     for name, how in ((r"nested\file", {"lease": None}), ("nested", DIRECTORY)):
         handle = open_file(client, name, **how)
         assert (node.volume / "data/nested/.holdfast").is_dir()
@@ -97,27 +92,27 @@ def test_a_client_can_remove_a_subvolume_in_its_share(node):
 
 
 @pytest.mark.parametrize("share", [IN_SUBVOLUME, IN_SUBVOLUME[:3], ()], ids=["subvolume", "directory", "volume"])
-def test_an_overwritten_share_is_restored_from_a_snapshot(program, tmp_path_factory, share):
-    with loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs", *share) as node:
-        client = connect(node)
-        create_tree(client)
-        node.command("acl", "set", "data/tree/sub dir", "--read", "Everyone")
-        expected = describe_tree(client)
-        snapshot = node.command("snapshot", "create").strip()
-        encrypt_tree(client, expected)
-        encrypted = describe_tree(client)
-        open_file(client, r"tree\-rf")
+def test_an_overwritten_share_is_restored_from_a_snapshot(new_loop_node, share):
+    node = new_loop_node("btrfs").create_with_share(*share)
+    client = node.client()
+    create_tree(client)
+    node.command("acl", "set", "data/tree/sub dir", "--read", "Everyone")
+    expected = describe_tree(client)
+    snapshot = node.command("snapshot", "create").strip()
+    encrypt_tree(client, expected)
+    encrypted = describe_tree(client)
+    open_file(client, r"tree\-rf")
 
-        refusal = node.attempt("snapshot", "restore", snapshot, "data", "--yes")
-        assert refusal.returncode == 1 and "share deny data" in refusal.stdout
-        node.command("share", "deny", "data", "Authenticated Users")
-        refused(lambda: open_file(client, "late"), STATUS_ACCESS_DENIED)
-        undo = node.command("snapshot", "restore", snapshot, "data", "--yes").split("snapshot ")[1].split(".\n")[0]
-        node.command("share", "revoke", "data", "--all")
-        assert differences(expected, describe_tree(client)) == []
-        create_old_file(client, "afterwards")
+    refusal = node.attempt("snapshot", "restore", snapshot, "data", "--yes")
+    assert refusal.returncode == 1 and "share deny data" in refusal.stdout
+    node.command("share", "deny", "data", "Authenticated Users")
+    refused(lambda: open_file(client, "late"), STATUS_ACCESS_DENIED)
+    undo = node.command("snapshot", "restore", snapshot, "data", "--yes").split("snapshot ")[1].split(".\n")[0]
+    node.command("share", "revoke", "data", "--all")
+    assert differences(expected, describe_tree(client)) == []
+    create_old_file(client, "afterwards")
 
-        node.command("share", "deny", "data", "Everyone")
-        node.command("snapshot", "restore", undo, "data", "--yes")
-        node.command("share", "revoke", "data", "--all")
-        assert differences(encrypted, describe_tree(client)) == []
+    node.command("share", "deny", "data", "Everyone")
+    node.command("snapshot", "restore", undo, "data", "--yes")
+    node.command("share", "revoke", "data", "--all")
+    assert differences(encrypted, describe_tree(client)) == []

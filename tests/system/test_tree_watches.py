@@ -15,8 +15,9 @@ from smbprotocol.change_notify import (
 )
 from smbprotocol.open import CreateOptions
 
-from .share_clients import VOLATILE, open_directory, sharing_cluster
-from .three_nodes import PATIENCE_SECONDS, until
+from .processes import spawn
+from .share_clients import VOLATILE, open_directory
+from .waiting import PATIENCE_SECONDS, until
 
 DIRECTORIES, FILES = 20, 8
 COPY = "mkdir tree; cd tree; recurse; prompt; mput *"
@@ -59,9 +60,10 @@ class TreeWatch:
 
 
 @pytest.fixture
-def cluster(program, tmp_path):
-    with sharing_cluster(program, tmp_path) as cluster:
-        yield cluster
+def cluster(cluster):
+    cluster.create(metrics=True)
+    cluster.add_share()
+    return cluster
 
 
 @pytest.fixture
@@ -80,9 +82,9 @@ def names_of_copy(source: Path) -> list[str]:
 def run_delegated(cluster, script: str, source: Path) -> None:
     """Runs smbclient on node 1, which must decide its requests without the log."""
     metric = "holdfast_delegated_commands_total"
-    before = cluster.nodes.metrics(1)[metric]
+    before = cluster.metrics(1)[metric]
     subprocess.run(cluster.smbclient(1, script), cwd=source, capture_output=True, check=True)
-    assert cluster.nodes.metrics(1)[metric] - before > 2 * DIRECTORIES * FILES
+    assert cluster.metrics(1)[metric] - before > 2 * DIRECTORIES * FILES
 
 
 def test_a_watch_reports_every_name_of_a_delegated_copy_once(cluster, source):
@@ -97,7 +99,7 @@ def test_a_watch_reports_every_name_of_a_delegated_copy_once(cluster, source):
 def test_smbclient_is_notified_of_every_name_of_a_delegated_copy(cluster, source, tmp_path):
     output = tmp_path / "notifications"
     with output.open("w") as file:
-        cluster.spawn(["stdbuf", "-oL", *cluster.smbclient(2, "notify /")], stdout=file)
+        spawn(cluster.exits, ["stdbuf", "-oL", *cluster.smbclient(2, "notify /")], stdout=file)
 
     def added_names() -> list[str]:
         lines = (line.partition(" ") for line in output.read_text().splitlines())
@@ -113,7 +115,7 @@ def test_smbclient_is_notified_of_every_name_of_a_delegated_copy(cluster, source
 
 @pytest.mark.parametrize("node", [1, 2], ids=["on_the_same_node", "on_another_node"])
 def test_a_watch_reports_persistent_and_delegated_creates_in_order(cluster, node):
-    (cluster.nodes.volume / "directory").mkdir()
+    (cluster.volume / "directory").mkdir()
     changes = TreeWatch(cluster.client(node)).changes()
     writer = cluster.client(1)
     names = [f"directory\\file{number}" for number in range(4 * FILES)]
@@ -125,9 +127,9 @@ def test_a_watch_reports_persistent_and_delegated_creates_in_order(cluster, node
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
 def test_a_watch_asks_for_a_new_listing_when_the_copying_node_is_lost(cluster, source, fault):
     changes = TreeWatch(cluster.client(2)).changes()
-    cluster.spawn(cluster.smbclient(1, COPY), cwd=source, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    spawn(cluster.exits, cluster.smbclient(1, COPY), cwd=source, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     assert len(list(islice(changes, FILES))) == FILES
-    cluster.nodes.processes[1].send_signal(fault)
+    cluster.processes[1].send_signal(fault)
     # The loop ends only with STATUS_NOTIFY_ENUM_DIR.
     for _, name in changes:
-        assert (cluster.nodes.volume / name.replace("\\", "/")).exists()
+        assert (cluster.volume / name.replace("\\", "/")).exists()

@@ -5,14 +5,15 @@ import os
 import time
 
 import pytest
-from holdclient import Client
 from smbprotocol.exceptions import SMBResponseException
 from smbprotocol.file_info import FileInformationClass
 from smbprotocol.open import CreateDisposition, CreateOptions
 
 from .file_changes import DISPOSITION, EXTENDED_ATTRIBUTES, PLAIN, STATUS_NO_MORE_FILES, query_info, set_info
-from .loop_node import IMAGE_BYTES, TIMEOUT_SECONDS, loop_node, run
+from .loop_node import IMAGE_BYTES
+from .processes import run
 from .test_dead_file_systems import STATUS_UNEXPECTED_IO_ERROR, assert_no_answer, shut_down
+from .waiting import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.root
 
@@ -23,17 +24,17 @@ NEIGHBOURS = {"a": False, "z": False}
 
 
 @pytest.fixture
-def node(program, tmp_path_factory):
-    with loop_node(program, tmp_path_factory.mktemp("fs"), "xfs") as node:
-        (node.volume / "d").mkdir()
-        for name in NEIGHBOURS:
-            (node.volume / "d" / name).touch()
-        yield node
+def node(new_loop_node):
+    node = new_loop_node("xfs").create_with_share()
+    (node.volume / "d").mkdir()
+    for name in NEIGHBOURS:
+        (node.volume / "d" / name).touch()
+    return node
 
 
 @contextlib.contextmanager
 def connected(node, share="data"):
-    client = node.connect(Client("jane", "secret", share, node.port))
+    client = node.client(share)
     try:
         yield client
     finally:
@@ -76,7 +77,7 @@ def assert_reported(node, path):
     assert f"cannot read /{path}" in node.attempt("status").stdout
     check = node.attempt("status", "--check")
     assert check.returncode == 1 and f"/{path}" in check.stdout
-    assert (node.directory / "log").read_text().count(f'path="{path}"') == 1
+    assert node.log.read_text().count(f'path="{path}"') == 1
 
 
 def assert_listed_as_unreadable(node, is_directory):
@@ -131,7 +132,7 @@ def test_a_dead_mount_below_the_volume_is_reported_until_it_is_gone(node, mount)
         assert_listed_as_unreadable(node, is_directory=True)
     finally:
         run("umount", "--lazy", path)
-    deadline = time.monotonic() + TIMEOUT_SECONDS
+    deadline = time.monotonic() + PATIENCE_SECONDS
     while "cannot read" in node.attempt("status").stdout:
         assert time.monotonic() < deadline
         time.sleep(0.5)

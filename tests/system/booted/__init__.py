@@ -5,5 +5,6 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 
-# One timeline for what the test does, what the client sees, and the consoles of all hosts.
-timeline = logging.getLogger("booted")
+# One timeline for what the test does and the consoles of all hosts. As the logger of the whole package, it also gets
+# what the writer sees.
+timeline = logging.getLogger("system")

@@ -5,13 +5,14 @@ import re
 import subprocess
 import time
 
+from ..share_clients import PASSWORD, SHARE, USER
+from ..waiting import wait_until
+from .client import connected
 from .host import Host
 from .installation import SIZE_LIMIT_MIB, VERSIONED_FILE
 from .network import FLOATING_ADDRESS
 from .site import MOUNT_POINT
 from .trial import Trial
-from .waiting import wait_until
-from .writer import PASSWORD, SHARE, USER, connected
 
 SCRUB = "holdfast volume scrub 1"
 

@@ -3,12 +3,12 @@
 import re
 import time
 
+from ..waiting import wait_until
 from .host import Host
 from .installation import CONFIGURATION, RESOURCE_FILE
 from .site import MOUNT_POINT, Device
 from .transitions import change_uid
 from .trial import Trial
-from .waiting import wait_until
 
 
 def manual_failover_test(trial: Trial) -> None:

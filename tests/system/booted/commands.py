@@ -4,9 +4,9 @@ import itertools
 import re
 import shlex
 
+from ..waiting import wait_until
 from . import timeline
 from .host import Host
-from .waiting import wait_until
 
 OUTPUT_LIMIT = 240
 NUMBERS = itertools.count()

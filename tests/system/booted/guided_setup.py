@@ -4,8 +4,11 @@ import re
 import time
 
 from ..file_changes import create_tree, describe_tree, encrypt_tree
+from ..share_clients import PASSWORD
+from ..waiting import wait_until
 from . import network, timeline
 from .btrfs import smbclient
+from .client import connected, serves
 from .commands import interrupt_at_call, prepare_interruption
 from .host import Host
 from .installation import (
@@ -19,8 +22,6 @@ from .installation import (
 )
 from .site import MOUNT_POINT
 from .trial import Trial
-from .waiting import wait_until
-from .writer import PASSWORD, connected, serves
 
 DISK = "/dev/sdb"
 MESSAGE_LIMIT = 120

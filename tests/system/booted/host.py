@@ -11,11 +11,11 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..waiting import wait_until
 from . import network, timeline
 from .disk import Disk, copy_sparse
 from .image import Image
 from .network import Network
-from .waiting import wait_until
 
 SHELL_PORT = 514
 BOOT_LIMIT = 240

@@ -2,12 +2,12 @@
 
 import re
 
+from ..share_clients import PASSWORD, SHARE
+from ..waiting import wait_until
 from .host import Host
 from .release import Release
 from .site import MOUNT_POINT, Device, Site, boot, on_each
 from .targets import install_lio, install_tgt
-from .waiting import wait_until
-from .writer import PASSWORD, SHARE
 
 CONFIGURATION = "/etc/holdfast/holdfast.toml"
 DATA_DIRECTORY = "/var/lib/holdfast"

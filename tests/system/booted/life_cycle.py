@@ -2,16 +2,16 @@
 
 import re
 
+from ..waiting import poll, wait_until
 from . import network
 from .btrfs import verify_volume
+from .client import serves, start_writer
 from .commands import BackgroundCommand, interrupt_at_call
 from .host import Host
 from .installation import add_share, join_command, prepare_member, prepare_storage
 from .site import MOUNT_POINT, boot, on_each
 from .transitions import fail_over
 from .trial import Trial
-from .waiting import poll, wait_until
-from .writer import Writer, serves
 
 PAGE = "hosts.md"
 
@@ -48,8 +48,7 @@ def single_server_gets_company(trial: Trial) -> None:
     first.boot()
     wait_until("the single server serves again", serves, 90)
     wait_until("its status is OK", lambda: first.succeeds("holdfast status --check"), 30, 2)
-    trial.writer = Writer()
-    trial.writer.start()
+    trial.writer = start_writer()
     invite(
         trial, first, command_of(trial, "--peer 192.0.2.2 --arbiter"), [second, site.arbiter], "is a member and votes"
     )

@@ -4,14 +4,14 @@ import re
 import time
 
 from ..file_changes import create_tree, describe_tree, differences, encrypt_tree
+from ..waiting import wait_until
+from .client import connected, serves
 from .commands import BackgroundCommand
 from .guided_setup import empty_mailboxes, expect_mail
 from .host import Host
 from .installation import install_package, join_command, prepare_member, setup_command
 from .site import MOUNT_POINT, STORAGE_NUMBER
 from .trial import Trial
-from .waiting import wait_until
-from .writer import connected, serves
 
 PAGE = "offsite-backup.md"
 COPIES = "/srv/backup/files"

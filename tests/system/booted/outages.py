@@ -5,11 +5,11 @@ from collections.abc import Callable
 
 from smbprotocol.open import CreateDisposition, CreateOptions
 
+from ..waiting import poll, wait_until
 from . import network
+from .client import connected, serves
 from .site import MOUNT_POINT, Device, boot
 from .trial import Trial
-from .waiting import poll, wait_until
-from .writer import connected, serves
 
 ABSENCE_SECONDS = 60
 # Longer than open-iscsi tries to log in by default.

@@ -5,12 +5,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from . import network
+from .client import serves
 from .disk import copy_sparse
 from .host import Host
 from .installation import DATA_DIRECTORY
 from .site import MOUNT_POINT
 from .trial import Trial, node
-from .writer import serves
 
 # Disks that die do not answer for about this many seconds, until the kernel gives them up.
 HANG_SECONDS = 30

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+from ..waiting import wait_until
 from . import timeline
 from .host import Host, Result
 from .image import Image
 from .network import private_networks
-from .waiting import wait_until
 
 T = TypeVar("T")
 STORAGE_NUMBER = 20

@@ -4,7 +4,9 @@ import re
 import subprocess
 import time
 
+from ..waiting import poll, wait_until
 from . import network
+from .client import serves
 from .host import Host
 from .installation import (
     CONFIGURATION,
@@ -18,8 +20,6 @@ from .installation import (
 )
 from .site import MOUNT_POINT, boot, on_each
 from .trial import Trial
-from .waiting import poll, wait_until
-from .writer import serves
 
 # How long a cluster is watched in a state that it must not leave by itself.
 WATCH_SECONDS = 40

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from ..writer import CLIENT_ERRORS
 from . import btrfs, timeline
 from .cases import CASES, Case, Start
 from .lab import Lab, recording
 from .site import Device, open_site
 from .template import start_from_template
 from .trial import Trial
-from .writer import CLIENT_ERRORS
 
 pytestmark = [pytest.mark.booted, pytest.mark.root]
 

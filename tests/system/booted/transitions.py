@@ -2,11 +2,11 @@
 
 import time
 
+from ..waiting import wait_until
 from .host import Host
 from .installation import DATA_DIRECTORY, install_package
 from .site import MOUNT_POINT
 from .trial import Trial, node
-from .waiting import wait_until
 
 # A mount of XFS makes dozens of requests, one after the other, and then takes longer than any timeout of a lease.
 SLOW_MOUNT_MILLISECONDS = 200

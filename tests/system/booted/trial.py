@@ -3,12 +3,13 @@
 import re
 import time
 
+from ..waiting import poll, wait_until
+from ..writer import Writer
 from . import timeline
+from .client import serves, start_writer
 from .host import Host
 from .release import Release
 from .site import POLL_INTERVAL, RETURN_LIMIT, Site, on_each
-from .waiting import poll, wait_until
-from .writer import Writer, serves
 
 # Seconds from a fault until `status --check` must name it.
 DETECTION_LIMIT = 30
@@ -36,8 +37,7 @@ class Trial:
         """Also notes the roles, which keep their names when the volume moves."""
         self.owner, self.standby = self.site.roles()
         wait_until("the floating address serves", serves, OUTAGE_LIMIT)
-        self.writer = Writer()
-        self.writer.start()
+        self.writer = start_writer()
         self.expect_service()
         self.epoch = self.site.await_standby().epoch
         timeline.info("the case begins: %s is the owner, in epoch %d", self.owner.name, self.epoch)
@@ -109,7 +109,6 @@ class Trial:
     def dismiss_client(self) -> None:
         if self.writer:
             self.writer.stop()
-            self.writer.client.drop()
             self.longest_pause = max(self.longest_pause, self.writer.longest_pause)
             self.writer = None
 

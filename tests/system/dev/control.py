@@ -1,4 +1,4 @@
-"""A cluster of `holdfast dev`, its control interface, and a client that keeps its handle."""
+"""`holdfast dev` and its control interface, for the tests of that command. All other tests use `Cluster`."""
 
 import contextlib
 import json
@@ -8,11 +8,12 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from holdclient import Client
+from holdclient import STATUS_OBJECT_NAME_NOT_FOUND, Client
+from smbprotocol.exceptions import SMBResponseException
 
-from ..booted.waiting import wait_until
+from ..waiting import PATIENCE_SECONDS, until, wait_until
+from ..writer import Writer
 
-PATIENCE_SECONDS = 120
 NOBODY = 65534
 AS_NOBODY = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
 
@@ -53,32 +54,23 @@ class DevCluster:
         """The client is not connected yet."""
         return Client(self.info["user"], self.info["password"], self.info["share"], self.info["port"])
 
+    def new_writer(self, file_name: str) -> Writer:
+        return Writer(self.new_client(), self.info["address"], file_name=file_name)
 
-class HeldFile:
-    """A persistent handle with a lock, which is reclaimed through the same address after each error."""
 
-    def __init__(self, cluster: DevCluster, name: str) -> None:
-        self.address = cluster.info["address"]
-        self.client = cluster.new_client().connect(self.address, timeout=PATIENCE_SECONDS)
-        self.handle = self.client.open(name)
-        self.handle.lock(1 << 30, 1)
+def write_despite_refusals(writer: Writer, data: bytes) -> None:
+    """Some faults refuse requests while they last. Only the loss of the handle is an error."""
 
-    def write(self, data: bytes) -> None:
-        """Raises the server's refusal if the handle is lost."""
+    def is_written() -> bool:
         try:
-            self.handle.write(0, data)
-        except Exception:
-            wait_until("the handle is reclaimed", self.reclaim, PATIENCE_SECONDS, 0.1)
-            self.write(data)
-
-    def reclaim(self) -> bool:
-        try:
-            self.client.connect(self.address, timeout=PATIENCE_SECONDS)
-            return bool(self.handle.reconnect())
-        except Exception as error:
-            if "STATUS_OBJECT_NAME_NOT_FOUND" in str(error):
+            writer.write(0, data)
+        except SMBResponseException as error:
+            if error.status == STATUS_OBJECT_NAME_NOT_FOUND:
                 raise
             return False
+        return True
+
+    until("the write succeeds", is_written)
 
 
 @contextlib.contextmanager

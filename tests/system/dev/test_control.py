@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from ..booted.waiting import wait_until
-from .control import PATIENCE_SECONDS, DevCluster, HeldFile, Refusal, dev_cluster
+from ..waiting import PATIENCE_SECONDS, wait_until
+from .control import DevCluster, Refusal, dev_cluster, write_despite_refusals
 
 
 @pytest.fixture(scope="module")
@@ -30,10 +30,10 @@ def cluster(shared_cluster):
 
 @pytest.fixture
 def held(cluster, request):
-    file = HeldFile(cluster, request.node.originalname)
+    file = cluster.new_writer(request.node.originalname)
     yield file
     cluster.post("faults/handle-gone")
-    file.client.drop()
+    file.stop()
 
 
 def fault_command(program, cluster, *words) -> subprocess.CompletedProcess:
@@ -46,12 +46,12 @@ def pids(cluster) -> dict[int, int]:
 
 
 def test_a_fault_waits_for_its_request_counted_from_now(cluster, held):
-    held.write(b"earlier")
+    held.write(0, b"earlier")
     before = pids(cluster)
     assert cluster.post("faults/crash?on=write:2")["pending"]
-    held.write(b"first")
+    held.write(0, b"first")
     assert cluster.get("status")["pending_faults"] == ["crash"]
-    held.write(b"second")
+    held.write(0, b"second")
     assert cluster.recover() == []
     node = cluster.events("fault")[-1]["node"]
     assert pids(cluster)[node] != before[node]
@@ -62,7 +62,7 @@ def test_a_reset_reaches_an_idle_client_at_once(cluster, held):
     ended = len(cluster.events("disconnected"))
     assert not cluster.post("faults/reset")["pending"]
     wait_until("the connection ends", lambda: len(cluster.events("disconnected")) > ended, PATIENCE_SECONDS, 0.05)
-    held.write(b"reclaimed")
+    held.write(0, b"reclaimed")
 
 
 def test_handle_gone_loses_a_handle_at_once(cluster, held):
@@ -71,14 +71,14 @@ def test_handle_gone_loses_a_handle_at_once(cluster, held):
     cluster.post("faults/handle-gone")
     assert cluster.get(route)["opens"] == []
     with pytest.raises(Exception, match="STATUS_OBJECT_NAME_NOT_FOUND"):
-        held.write(b"lost")
+        held.write(0, b"lost")
 
 
 @pytest.mark.parametrize("fault", ["silence", "disk-full"])
 def test_heal_ends_a_long_fault(cluster, held, fault):
     cluster.post(f"faults/{fault}?lasts=1h")
     with ThreadPoolExecutor() as pool:
-        write = pool.submit(held.write, b"data")
+        write = pool.submit(write_despite_refusals, held, b"data")
         time.sleep(0.5)
         assert not write.done()
         cluster.post("heal")

@@ -11,10 +11,10 @@ import pytest
 
 from ..booted.image import debian_archive
 from ..booted.network import Network, ip, private_networks
-from ..booted.waiting import wait_until
 from ..conftest import REPOSITORY
-from ..loop_node import run
-from .control import NOBODY, PATIENCE_SECONDS, DevCluster, HeldFile
+from ..processes import run
+from ..waiting import PATIENCE_SECONDS, wait_until
+from .control import NOBODY, DevCluster, write_despite_refusals
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
 
@@ -77,14 +77,14 @@ def test_a_client_elsewhere_keeps_its_handle_through_each_fault():
         info = cluster.get("cluster")
         assert info["pid"] == 1
         cluster.info |= {"address": ADDRESS} | {key: info[key] for key in ("port", "share", "user", "password")}
-        held = HeldFile(cluster, "held")
+        held = cluster.new_writer("held")
         (before,) = cluster.get("file?path=held")["opens"]
         faults = [fault["name"] for fault in cluster.get("faults")["faults"]]
         for fault in (name for name in faults if name != "handle-gone" and not name.startswith("break")):
             cluster.post(f"faults/{fault}?on=write")
-            held.write(b"during")
+            write_despite_refusals(held, b"during")
             assert cluster.recover() == [], fault
-            held.write(fault.encode())
+            write_despite_refusals(held, fault.encode())
             (after,) = cluster.get("file?path=held")["opens"]
             assert (after["id"], after["locks"]) == (before["id"], 1), fault
             assert bytes(held.handle.read(0, len(fault))) == fault.encode()

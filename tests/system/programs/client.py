@@ -8,9 +8,9 @@ from pathlib import Path
 from linux_client import LinuxClient
 
 from ..booted.network import FLOATING_ADDRESS, Network, ip
-from ..booted.waiting import wait_until
-from ..booted.writer import PASSWORD, SHARE, USER
-from ..loop_node import run
+from ..processes import run
+from ..share_clients import PASSWORD, SHARE, USER
+from ..waiting import wait_until
 from .guest import NOBODY, PROGRAMS
 
 CLIENT_NUMBER = 50

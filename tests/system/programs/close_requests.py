@@ -4,7 +4,8 @@ import struct
 import subprocess
 
 from ..booted.network import Network
-from .cluster import Cluster
+from ..cluster import Cluster
+from ..processes import spawn
 
 PAYLOAD = "((tcp[12] & 0xf0) >> 2)"
 # A segment that begins with the length of a frame, and with the header of a CLOSE.
@@ -19,7 +20,8 @@ class CloseRequests:
     def __init__(self, cluster: Cluster) -> None:
         self.capture = cluster.directory / "closes.pcap"
         options = ["-i", Network.LAN.bridge, "-Z", "root", "--immediate-mode", "-U", "-s", "256", "-w", self.capture]
-        assert b"listening" in cluster.spawn(["tcpdump", *options, FILTER], stderr=subprocess.PIPE).stderr.readline()
+        capture = spawn(cluster.exits, ["tcpdump", *options, FILTER], stderr=subprocess.PIPE)
+        assert b"listening" in capture.stderr.readline()
 
     def open_ids_since(self, since: float) -> set[int]:
         data, offset, ids = self.capture.read_bytes(), FILE_HEADER_BYTES, set()

@@ -1,45 +1,45 @@
 """The ways in which the node of a client ends, and what programs have seen of each."""
 
-import signal
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from ..booted.network import FLOATING_ADDRESS
+from ..cluster import NODES
 from .client import Step
-from .cluster import NODES, Cluster, Storage
+from .floating_share import FloatingShare, Storage
 
 DOWNTIME_SECONDS = 1
 
 
-def drain(cluster: Cluster, node: int) -> None:
-    cluster.run("node", "drain", node)
-    cluster.run("node", "resume", node)
+def drain(share: FloatingShare, node: int) -> None:
+    share.administer("node", "drain", node)
+    share.administer("node", "resume", node)
 
 
-def move(cluster: Cluster, node: int) -> None:
+def move(share: FloatingShare, node: int) -> None:
     successor = node % len(NODES) + 1
-    if cluster.storage is Storage.MOVING:
-        cluster.run("volume", "move", 1, "--to", successor)
+    if share.storage is Storage.MOVING:
+        share.administer("volume", "move", 1, "--to", successor)
         return
-    cluster.run("address", "move", FLOATING_ADDRESS, successor)
-    while cluster.holder() != successor:
+    share.administer("address", "move", FLOATING_ADDRESS, successor)
+    while share.holder() != successor:
         time.sleep(0.3)
 
 
-def restart(cluster: Cluster, node: int) -> None:
+def restart(share: FloatingShare, node: int) -> None:
     """As in an update, which restarts each node."""
-    cluster.end(node, signal.SIGTERM)
-    cluster.start(node)
+    share.cluster.stop(node)
+    share.cluster.start(node)
 
 
-def kill(cluster: Cluster, node: int) -> None:
-    cluster.end(node, signal.SIGKILL)
+def kill(share: FloatingShare, node: int) -> None:
+    share.cluster.kill(node)
     time.sleep(DOWNTIME_SECONDS)
-    cluster.start(node)
+    share.cluster.start(node)
 
 
-Fault = Callable[[Cluster, int], None]
+Fault = Callable[[FloatingShare, int], None]
 PLANNED_STOPS: list[Fault] = [drain, move, restart]
 
 

@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from ..booted import REPOSITORY
-from ..booted.writer import Writer
+from ..booted.client import start_writer
+from ..cluster import Cluster
 from .client import ProgramHost, prepare_files
 from .close_requests import CloseRequests
-from .cluster import Storage, open_cluster
 from .faults import PLANNED_STOPS, Fault, Observation, kill
+from .floating_share import FloatingShare, Storage, Switch
 from .guest import PROGRAMS
 from .kernels import SUITES, provide_kernel, version_of
 
@@ -40,60 +41,56 @@ def mount_options(suite: str, faults: list[Fault]) -> str:
     return f"{os.environ.get('PROGRAMS_OPTIONS', advised)},{COMMON_OPTIONS}"
 
 
-def observe(program: Path, suite: str, storage: Storage, faults: list[Fault], logs: Path) -> list[Observation]:
+def observe(cluster: Cluster, suite: str, storage: Storage, faults: list[Fault]) -> list[Observation]:
     cache = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "kernels"
     kernel, options = provide_kernel(cache, suite), mount_options(suite, faults)
-    print(f"\nLinux {version_of(kernel)}, {storage.value} volume, {options}; logs in {logs}")
+    print(f"\nLinux {version_of(kernel)}, {storage.value} volume, {options}")
     observations = []
-    with open_cluster(program, storage, logs) as cluster:
-        prepare_files(cluster.volume)
-        cluster.create()
-        closes = CloseRequests(cluster)
-        writer = Writer()
-        writer.start()
-        cluster.exits.callback(writer.stop)
-        host = cluster.exits.enter_context(ProgramHost(kernel, options))
-        host.await_steps(set(PROGRAMS), since=0)
-        assert not [step for step in host.steps if step.error], "a program fails without any fault"
-        for fault in itertools.islice(itertools.cycle(faults), FAULTS):
-            time.sleep(random.random())
-            node = cluster.holder()
-            observation = Observation(fault.__name__, time.time())
-            first_step, writer.longest_pause = len(host.steps), 0.0
-            fault(cluster, node)
-            host.await_steps({"probe"}, since=time.time())
-            time.sleep(TAKEOVER_SECONDS)
-            abandoned = {it["id"]: it["path"] for it in cluster.disconnected_opens()}
-            closed = closes.open_ids_since(observation.began_at + FAULT_SECONDS)
-            observation.abandoned = sorted(abandoned.values())
-            observation.unclosed = [path for open_id, path in abandoned.items() if open_id in closed]
-            # As an administrator can. Programs would otherwise wait for the timeout of these handles.
-            cluster.close_opens(list(abandoned))
-            # Last, because a node that fails often returns only when the abandoned opens have timed out.
-            cluster.await_service()
-            host.await_steps(QUICK_PROGRAMS, since=time.time() - TAKEOVER_SECONDS)
-            observation.steps, observation.replaying_pause = host.steps[first_step:], writer.longest_pause
-            observations.append(observation)
-            print(observation, flush=True)
-        first_step = len(host.steps)
-        host.stop_programs()
-        observations[-1].steps += host.steps[first_step:]
-        writer.close()
-        assert writer.count_lost_writes() == 0
-        for name in PROGRAMS:
-            seconds = sorted(it.seconds for it in host.steps if it.program == name)
-            print(
-                f"{name}: {len(seconds)} steps, median {seconds[len(seconds) // 2]:.2f} s, longest {seconds[-1]:.1f} s"
-            )
+    prepare_files(cluster.volume)
+    share = FloatingShare(cluster, storage)
+    closes = CloseRequests(cluster)
+    writer = start_writer()
+    cluster.exits.callback(writer.stop)
+    host = cluster.exits.enter_context(ProgramHost(kernel, options))
+    host.await_steps(set(PROGRAMS), since=0)
+    assert not [step for step in host.steps if step.error], "a program fails without any fault"
+    for fault in itertools.islice(itertools.cycle(faults), FAULTS):
+        time.sleep(random.random())
+        node = share.holder()
+        observation = Observation(fault.__name__, time.time())
+        first_step, writer.longest_pause = len(host.steps), 0.0
+        fault(share, node)
+        host.await_steps({"probe"}, since=time.time())
+        time.sleep(TAKEOVER_SECONDS)
+        abandoned = {it["id"]: it["path"] for it in share.disconnected_opens()}
+        closed = closes.open_ids_since(observation.began_at + FAULT_SECONDS)
+        observation.abandoned = sorted(abandoned.values())
+        observation.unclosed = [path for open_id, path in abandoned.items() if open_id in closed]
+        # As an administrator can. Programs would otherwise wait for the timeout of these handles.
+        share.close_opens(list(abandoned))
+        # Last, because a node that fails often returns only when the abandoned opens have timed out.
+        share.await_service()
+        host.await_steps(QUICK_PROGRAMS, since=time.time() - TAKEOVER_SECONDS)
+        observation.steps, observation.replaying_pause = host.steps[first_step:], writer.longest_pause
+        observations.append(observation)
+        print(observation, flush=True)
+    first_step = len(host.steps)
+    host.stop_programs()
+    observations[-1].steps += host.steps[first_step:]
+    writer.close()
+    assert writer.count_lost_writes() == 0
+    for name in PROGRAMS:
+        seconds = sorted(it.seconds for it in host.steps if it.program == name)
+        print(f"{name}: {len(seconds)} steps, median {seconds[len(seconds) // 2]:.2f} s, longest {seconds[-1]:.1f} s")
     return observations
 
 
-def test_no_program_notices_a_planned_stop(program, suite, storage, tmp_path):
-    observations = observe(program, suite, storage, PLANNED_STOPS, tmp_path)
+def test_no_program_notices_a_planned_stop(new_cluster, suite, storage):
+    observations = observe(new_cluster(hosts=Switch), suite, storage, PLANNED_STOPS)
     assert not [str(it) for it in observations if it.errors or it.abandoned]
 
 
-def test_a_kill_causes_no_wrong_result_and_no_lost_close(program, suite, storage, tmp_path):
-    observations = observe(program, suite, storage, [kill], tmp_path)
+def test_a_kill_causes_no_wrong_result_and_no_lost_close(new_cluster, suite, storage):
+    observations = observe(new_cluster(hosts=Switch), suite, storage, [kill])
     assert not [str(it) for it in observations if it.unclosed]
     assert not [step for it in observations for step in it.errors if "WrongResult" in step.error]

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from typing import TypeVar
 
 T = TypeVar("T")
+# A limit for what hangs, not a demand for speed. It covers the start of a debug build on a busy machine.
+PATIENCE_SECONDS = 120
 
 
 def poll(condition: Callable[[], T], seconds: float, interval: float = 1.0) -> T:
@@ -20,3 +22,8 @@ def wait_until(what: str, condition: Callable[[], T], seconds: float, interval: 
     if not result:
         raise AssertionError(f"not within {seconds:.0f} s: {what}")
     return result
+
+
+def until(what: str, condition: Callable[[], T]) -> T:
+    """For a condition that is cheap to test, and has no deadline of its own."""
+    return wait_until(what, condition, PATIENCE_SECONDS, 0.25)
