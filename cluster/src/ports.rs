@@ -33,6 +33,8 @@ pub trait RandomSource: Send + Sync {
 
 /// The storage of a node that has not joined yet. Without its storage a node votes, but starts no incarnation.
 pub trait StorageCheck: Send + Sync {
+    /// Allows the node to look for its volumes, and to open them. May be called again.
+    fn begin(&self) {}
     /// The volumes that the node still waits for, by id. Must not block.
     fn volume_troubles(&self) -> Vec<VolumeTrouble>;
     /// The longest time for which a node that is fenced repeatedly waits. `None` unless the host gets its storage back

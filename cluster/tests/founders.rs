@@ -36,7 +36,7 @@ async fn first_start(
     listed: &[u64],
     addresses: &BTreeMap<NodeId, String>,
 ) -> Result<StartedMember, StartError> {
-    first_start_with_version(node, listed, addresses, version::FIRST).await
+    first_start_with_version(node, listed, addresses, version::NEWEST).await
 }
 
 /// As [`first_start`], with a program that supports `machine_version`.
@@ -129,7 +129,7 @@ async fn a_new_cluster_has_the_newest_version_while_a_founder_is_absent() {
         assert_eq!(started.node.state().version(), version::NEWEST);
     }
 
-    let late = first_start_with_version(3, &[1, 2, 3], &addresses, version::RELEASE_0_4).await;
+    let late = first_start_with_version(3, &[1, 2, 3], &addresses, version::RELEASE_0_5).await;
     let reason = late.err().expect("its program is too old").to_string();
     assert!(reason.contains("has to be updated"), "{reason}");
 
@@ -141,9 +141,9 @@ async fn a_new_cluster_has_the_newest_version_while_a_founder_is_absent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_has_the_version_of_its_oldest_running_founder() {
-    let founders = start_two_of_three(&addresses(), [version::NEWEST, version::RELEASE_0_4]).await;
+    let founders = start_two_of_three(&addresses(), [version::NEWEST, version::RELEASE_0_5]).await;
     for started in &founders {
-        assert_eq!(started.node.state().version(), version::RELEASE_0_4);
+        assert_eq!(started.node.state().version(), version::RELEASE_0_5);
     }
     for started in founders {
         started.node.shutdown().await;

@@ -45,6 +45,7 @@ const LAYERS: &[&str] = &[
     "raft::task_scope",
     "raft::stalls",
     "raft::incarnations",
+    "raft::version_barrier",
     "raft::type_config",
     "raft::messages",
     "raft::replication_pacing",

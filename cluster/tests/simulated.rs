@@ -21,7 +21,6 @@ use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::raft::{
     BootstrapConfig, ClusterMember, DataDirectoryRecord, MemberConfig, MemberPorts,
 };
-use holdfast_cluster::version;
 use holdfast_proto::types::NodeId;
 use madsim::net::NetSim;
 use madsim::rand::Rng;
@@ -393,9 +392,7 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
         let mut config = madsim::Config::default();
         config.net.send_latency = Duration::from_millis(1)..Duration::from_millis(15);
         Runtime::with_seed_and_config(seed, config).block_on(async move {
-            let mut world = TestCluster::with_config(seed, 3, |config| {
-                config.identity.machine_version = version::NEWEST
-            });
+            let mut world = TestCluster::new(seed, 3);
             world.advance(Duration::from_secs(2)).await;
             let killed = world.leader().await.expect("a leader");
             world.stop(killed, false, Duration::from_secs(60));
@@ -418,9 +415,7 @@ fn a_follower_does_not_stand_while_it_saves_a_vote() {
         let mut config = madsim::Config::default();
         config.net.send_latency = Duration::from_micros(100)..Duration::from_millis(1);
         Runtime::with_seed_and_config(seed, config).block_on(async move {
-            let mut world = TestCluster::with_disk_latency(seed, 3, latency, |config| {
-                config.identity.machine_version = version::NEWEST
-            });
+            let mut world = TestCluster::with_disk_latency(seed, 3, latency, |_| {});
             world.shared.load_stopped.store(1, Ordering::Relaxed);
             world.advance(Duration::from_secs(4)).await;
             let killed = world.leader().await.expect("a leader");

@@ -59,6 +59,14 @@ pub trait KeyValueStore: Send + Sync + 'static {
     /// Every error is final: the store refuses all later calls.
     async fn flush(&self) -> io::Result<()>;
 
+    /// Gives up the format of an older release, which the store keeps up to date until this call.
+    ///
+    /// # Errors
+    /// Errors of the operating system.
+    async fn drop_legacy_format(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// The keys and values from `from` up to, not including, `to`, in order, all at once.
     ///
     /// # Errors

@@ -50,7 +50,7 @@ pub struct LogMonitor {
     /// True for an arbiter, which leads only as long as no other node can.
     pub arbiter: bool,
     /// True while the node votes without an incarnation. It then leads as an arbiter does.
-    pub waits_for_storage: Arc<AtomicBool>,
+    pub only_votes: Arc<AtomicBool>,
     /// The size that the log should not exceed, in bytes.
     pub log_bytes: u64,
 }
@@ -166,9 +166,10 @@ impl LogMonitor {
     fn reason_to_step_down(&self) -> Option<String> {
         let arbiter =
             || self.arbiter.then(|| "an arbiter leads only while no other node can".to_owned());
-        let waits = self.waits_for_storage.load(Ordering::Acquire);
-        let without_storage = || waits.then(|| "this node waits for its storage".to_owned());
-        self.health.unfit_reason().or_else(arbiter).or_else(without_storage)
+        let only_votes = self.only_votes.load(Ordering::Acquire);
+        let waiting =
+            || only_votes.then(|| "this node waits for its storage, or for an update".to_owned());
+        self.health.unfit_reason().or_else(arbiter).or_else(waiting)
     }
 
     /// Tries to hand leadership over to a fit node. False if this node does not lead, or no other is known to be fit.

@@ -14,6 +14,7 @@
 //! - `submit` brings commands from any node to the leader and into the log.
 //! - `node_lease` decides which nodes may use the storage, and fences the others.
 //! - `membership` changes the members.
+//! - `version_barrier` keeps a node from serving beside programs before release 0.5.0.
 //! - `log_monitor` keeps a node from leading if its log is unhealthy or its process stalls (`stalls`).
 //! - `member` is a node that has joined, and `startup` starts one from its data directory.
 
@@ -38,6 +39,7 @@ pub mod storage;
 pub mod submit;
 mod task_scope;
 pub mod type_config;
+pub mod version_barrier;
 
 #[cfg(fuzzing)]
 pub use network::any_bytes;

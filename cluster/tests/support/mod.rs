@@ -141,6 +141,7 @@ pub fn config(node: NodeId, address: &str, boot: u64) -> MemberConfig {
             peer_address: address.to_owned(),
             boot_id: "host".to_owned(),
             pid: boot as u32,
+            machine_version: holdfast_cluster::version::NEWEST,
             ..NodeIdentity::default()
         },
         #[cfg(not(madsim))]

@@ -31,12 +31,16 @@ const SERVING_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Asks the leader to suspect the node, even if it renews its lease, and reports the state of its
 /// fencing.
 pub(super) async fn fence(
-    joined: &JoinedNode,
+    cluster: &dyn Cluster,
+    joined: Option<&JoinedNode>,
     fence_log: &FenceHistory,
     request: &pb::FenceNodeRequest,
 ) -> Result<pb::FenceNodeReply, Status> {
-    let reached = if request.force { BTreeSet::new() } else { reached_voters(joined).await };
-    order_fence(&*joined.cluster, &reached, fence_log, request)
+    let reached = match joined {
+        Some(joined) if !request.force => reached_voters(joined).await,
+        _ => BTreeSet::new(),
+    };
+    order_fence(cluster, &reached, fence_log, request)
 }
 
 /// The voters that reply now, including this node.
@@ -286,7 +290,7 @@ pub(super) fn live_nodes(state: &ClusterState) -> impl Iterator<Item = NodeId> +
 }
 
 /// Queries all live nodes concurrently for whether they serve clients. None for a node that did not
-/// reply, or whose version does not support the request.
+/// reply.
 async fn query_all_serving(cluster: &dyn Cluster) -> Vec<(NodeId, Option<Serving>)> {
     let live: Vec<NodeId> = live_nodes(&cluster.state()).collect();
     join_all(live.into_iter().map(|node| query_serving(cluster, node))).await
@@ -490,7 +494,7 @@ mod tests {
         };
         assert!(withdrawn().await.is_empty());
         drop(listening);
-        // Node 2 does not reply, like an older version that does not support the request.
+        // Node 2 does not reply.
         assert!(drain(&*cluster, &request(1, false)).await.unwrap().drained);
         assert_eq!(withdrawn().await, [NodeId(1)]);
 

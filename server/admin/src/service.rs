@@ -136,6 +136,12 @@ impl AdminService {
         self.joined().map(|joined| &*joined.cluster)
     }
 
+    /// The cluster, for the removal and the fencing of a member. Both also work while this node waits for that member's update.
+    fn cluster_for_removal(&self) -> Result<Arc<dyn Cluster>, Status> {
+        let joined = self.joined().map(|joined| joined.cluster.clone());
+        joined.or_else(|status| self.pre_join.view.waiting_member().ok_or(status))
+    }
+
     /// Waits until the replica has applied everything that was acknowledged before.
     pub(super) async fn catch_up(&self) -> Result<(), Status> {
         self.cluster()?.read_index().await.map_err(submit_error_status)
@@ -154,7 +160,12 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::StatusReply>, Status> {
         Ok(Response::new(match self.joined.get() {
             Some(joined) => status_after_join(joined, &self.fence_log).await,
-            None => status_before_join(self.node, self.waits_to_be_added, &*self.storage),
+            None => status_before_join(
+                self.node,
+                self.waits_to_be_added,
+                &*self.storage,
+                &self.pre_join.view,
+            ),
         }))
     }
 
@@ -185,7 +196,6 @@ impl Admin for AdminService {
             self.ensure_exists(before.is_some(), &subject).await?;
         }
         let settings = users::merge_settings(request, before.as_ref(), own)?;
-        let settings = settings.for_version(self.cluster()?.state().version());
         if replace {
             users::ensure_denials_stay(&self.cluster()?.state(), &settings)?;
         }
@@ -537,7 +547,8 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::FenceNodeRequest>,
     ) -> Result<Response<pb::FenceNodeReply>, Status> {
-        self.catch_up().await?;
+        let cluster = &*self.cluster_for_removal()?;
+        cluster.read_index().await.map_err(submit_error_status)?;
         let pb::FenceNodeRequest { node, force, confirmed, .. } = *request.get_ref();
         let action = AdminAction::on_node(
             "fence node",
@@ -545,14 +556,15 @@ impl Admin for AdminService {
             &[("force", force), ("confirm-off", confirmed)],
         );
         if confirmed {
-            let confirmation = nodes::confirm_fenced(self.cluster()?, NodeId(node)).await;
+            let confirmation = nodes::confirm_fenced(cluster, NodeId(node)).await;
             if confirmation.as_ref().is_err_and(|status| status.code() == Code::Unavailable) {
                 // The confirmation may still be committed.
                 self.audit_once(action.clone()).await;
             }
             confirmation?;
         }
-        let fenced = nodes::fence(self.joined()?, &self.fence_log, request.get_ref()).await?;
+        let fenced =
+            nodes::fence(cluster, self.joined.get(), &self.fence_log, request.get_ref()).await?;
         self.audit_once(action).await;
         Ok(Response::new(fenced))
     }
@@ -582,7 +594,7 @@ impl Admin for AdminService {
         request: Request<pb::ChangeMembersRequest>,
     ) -> Result<Response<pb::ChangeMembersReply>, Status> {
         let action = AdminAction::for_member_change(request.get_ref());
-        let step = members::change(self.cluster()?, request.into_inner()).await?;
+        let step = members::change(&*self.cluster_for_removal()?, request.into_inner()).await?;
         self.audit_once(action).await;
         Ok(Response::new(step))
     }

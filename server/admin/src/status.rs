@@ -8,6 +8,7 @@ use holdfast_cluster::command::{FenceProof, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::peer_address::PeerAddress;
+use holdfast_cluster::raft::StartupView;
 use holdfast_cluster::state::DelegationScope;
 use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus};
 use holdfast_cluster::version;
@@ -56,18 +57,21 @@ impl pb::Node {
     }
 }
 
-/// Status of a node that waits for its storage, for a quorum, or to be added.
+/// Status of a node that waits for its storage, for a quorum, for the update of other nodes, or to be added.
 pub(super) fn status_before_join(
     node: NodeId,
     waits_to_be_added: bool,
     storage: &dyn VolumesView,
+    view: &StartupView,
 ) -> pb::StatusReply {
     let trouble =
         |(volume, reason): (VolumeId, String)| pb::MissingVolume { volume: volume.0, why: reason };
+    let outdated_nodes: Vec<u64> = view.missing_updates().iter().map(|node| node.0).collect();
     pb::StatusReply {
         node: node.0,
         waits_to_be_added,
-        waits_for_storage: !storage.are_all_found(),
+        waits_for_storage: outdated_nodes.is_empty() && !storage.are_all_found(),
+        outdated_nodes,
         missing_volumes: storage.troubles().into_iter().map(trouble).collect(),
         program: build_info::VERSION.to_owned(),
         commit: build_info::commit().to_owned(),

@@ -235,7 +235,7 @@ mod tests {
     use holdfast_admin::AdminClient;
     use holdfast_host::data_directory::InitMode;
     use holdfast_proto::types::Guid;
-    use rustix::fs::Mode;
+    use rustix::fs::{Mode, OFlags};
     use tempfile::TempDir;
     use tokio::time::{sleep, timeout};
 
@@ -277,7 +277,14 @@ mod tests {
         let peer_address = listen_address::find(&config).await.unwrap();
         let resources = acquire_resources(&config, peer_address).unwrap();
         let mut status = None;
+        let mut pipe = None;
         let shutdown_requested = async {
+            // The node has begun to read the file once the pipe can be opened for writing.
+            let nonblocking = OFlags::WRONLY | OFlags::NONBLOCK;
+            while pipe.is_none() {
+                sleep(Duration::from_millis(5)).await;
+                pipe = rustix::fs::open(&volume_record, nonblocking, Mode::empty()).ok();
+            }
             while status.is_none() {
                 sleep(Duration::from_millis(5)).await;
                 if let Ok(mut client) = AdminClient::connect(&directory).await {
@@ -289,7 +296,7 @@ mod tests {
             assembly::run(&config, SnapshotConfig::default(), &resources, shutdown_requested);
         let result = timeout(TIMEOUT, running).await;
         // The test's runtime waits for the thread that still reads.
-        let mut writer = File::options().read(true).write(true).open(&volume_record).unwrap();
+        let mut writer = File::from(pipe.expect("the node has opened the pipe"));
         fs::remove_file(&volume_record).unwrap();
         writer.write_all(b"\xff").unwrap();
         drop(writer);

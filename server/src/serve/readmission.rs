@@ -25,6 +25,8 @@ pub struct StorageReadmission {
     /// The earlier incarnation, if it was fenced. Set before `may_restore` is raised.
     fenced_identity: OnceLock<NodeIdentity>,
     may_restore: OnceSignal,
+    /// Raised once the version barrier lets the node use its storage.
+    may_begin: OnceSignal,
     /// Set when the volumes are open, through the mounts of these clients.
     clients: OnceLock<Vec<StorageClient>>,
 }
@@ -43,6 +45,7 @@ impl StorageReadmission {
             max_rejoin_delay: config.fence.max_rejoin_delay(),
             fenced_identity: OnceLock::new(),
             may_restore: OnceSignal::default(),
+            may_begin: OnceSignal::default(),
             clients: OnceLock::new(),
         });
         tokio::spawn(storage.clone().run());
@@ -50,6 +53,7 @@ impl StorageReadmission {
     }
 
     async fn run(self: Arc<Self>) {
+        self.may_begin.wait().await;
         let Some(cycle) = &self.fence_cycle else { return self.volumes.wait_until_found().await };
         self.may_restore.wait().await;
         let clients = cycle.restore_mounts(self.fenced_identity.get()).await;
@@ -93,6 +97,10 @@ fn exit_to_be_fenced(reason: &str) -> ! {
 }
 
 impl StorageCheck for StorageReadmission {
+    fn begin(&self) {
+        self.may_begin.raise();
+    }
+
     fn volume_troubles(&self) -> Vec<VolumeTrouble> {
         if self.fence_cycle.is_none() || self.clients.get().is_some() {
             return StorageCheck::volume_troubles(&*self.volumes);

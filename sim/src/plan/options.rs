@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::delegated_machine::{DelegationPolicy, TreePolicy};
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::planted::PlantedBug;
+use holdfast_cluster::raft::version_barrier::OLDEST_SERVED;
 use holdfast_cluster::version;
 use serde::{Deserialize, Serialize};
 
@@ -132,6 +133,7 @@ pub struct PlanOptions {
     #[serde(default)]
     pub jitter: bool,
     /// If set, the nodes support no newer version of the state machine, as before the end of a rolling update.
+    /// A version in which no node serves counts as the oldest one in which they do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_version: Option<u32>,
     /// If set, a run with rules checks only this topic.
@@ -153,7 +155,8 @@ pub struct PlanOptions {
 
 impl PlanOptions {
     pub fn newest_version(&self) -> u32 {
-        self.machine_version.map_or(version::NEWEST, version::newest_up_to)
+        self.machine_version
+            .map_or(version::NEWEST, |version| version.clamp(OLDEST_SERVED, version::NEWEST))
     }
 
     /// True if no option is set. Delegation and the kind of storage change what a run tests, not how hard it is.
@@ -244,7 +247,7 @@ impl Plan {
 
     /// Draws the options of clients that change names. Call it after the updates are drawn.
     pub(super) fn draw_name_options(&mut self) {
-        // Before version 8, files have only one name, and a client must know the last name of a file to reclaim an open.
+        // Runs with updates go without, so that their seeds keep their plans.
         let is_possible =
             self.options.roles.contains(&ClientRole::NameChanger) && !self.has_updates();
         self.options.links = is_possible && self.stream(RandomStream::HardLinks).percent(60);

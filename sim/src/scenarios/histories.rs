@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::version::{APPLE_OPENS, EMPTINESS_VALIDATION, GUARDS, SECURITY_BREAKS};
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
 use holdfast_model::history::{
@@ -76,8 +75,7 @@ async fn play_all(
     } else {
         HistoryCampaign::new(target, tolerances, format!("host{}", host.0))
     };
-    let allows_macs = plan.options.newest_version() >= APPLE_OPENS;
-    let topology = ServerTopology { allows_macs, ..campaign.topology(features(plan)) };
+    let topology = ServerTopology { allows_macs: true, ..campaign.topology(features(plan)) };
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
     for node in (0..plan.nodes as usize).filter(|_| plan.faults.is_empty()) {
         while DirectorySession::connect(&campaign.target, node, 0).await.is_err() {
@@ -119,15 +117,6 @@ fn tolerances(plan: &Plan) -> ModelTolerances {
     };
     if plan.options.delegation.is_none() {
         tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
-    }
-    if plan.options.newest_version() < SECURITY_BREAKS {
-        tolerances.deviations.insert(Deviation::SecurityWithoutBreak);
-    }
-    if plan.options.newest_version() < GUARDS {
-        tolerances.deviations.insert(Deviation::DoomedFullDirectory);
-    }
-    if plan.options.newest_version() < EMPTINESS_VALIDATION {
-        tolerances.deviations.insert(Deviation::DeletionRace);
     }
     tolerances
 }

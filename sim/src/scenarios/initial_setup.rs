@@ -84,8 +84,6 @@ pub async fn set_up(world: &Arc<SimWorld>) {
             if let Some(raft_node) = raft_node {
                 match raft_node.submit(command.clone()).await {
                     Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => break,
-                    // Policies need a version that the leader activates soon after the start.
-                    Ok(Outcome::Refused(CommandRefusal::OldVersion)) => {}
                     Ok(other) => panic!("shares and user are refused: {other:?}"),
                     Err(_) => {}
                 }

@@ -7,9 +7,9 @@ use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::disk::Disk;
 use holdfast_cluster::disk::sim::{SimBackup, SimDisk, SimLatency, SimLosses};
 use holdfast_cluster::handle::{Cluster, NodeLease};
+use holdfast_cluster::raft::version_barrier::OLDEST_SERVED;
 use holdfast_cluster::raft::{self, NODE_LEASE};
 use holdfast_cluster::signal::OnceSignal;
-use holdfast_cluster::version;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as SimId;
 use parking_lot::Mutex;
@@ -120,7 +120,7 @@ impl SimMachine {
             state: Mutex::new(MachineState {
                 retired: number > plan.nodes,
                 supported_version: match plan.is_updated(number) {
-                    true => version::FIRST,
+                    true => OLDEST_SERVED,
                     false => plan.options.newest_version(),
                 },
                 newest_version: plan.options.newest_version(),

@@ -259,11 +259,7 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
         security: PeerSecurity::Simulated,
         timing: world.plan.elections.into(),
         snapshots: snapshots(&world.plan),
-        // Older versions do not linger.
-        batch_linger: match world.plan.options.machine_version {
-            Some(_) => Duration::ZERO,
-            None => MemberConfig::DEFAULT_BATCH_LINGER,
-        },
+        batch_linger: MemberConfig::DEFAULT_BATCH_LINGER,
         // The recorded seeds of planted bugs are those of runs without pacing.
         replication_delay: match world.plan.planted {
             Some(_) if !world.plan.moving => Duration::ZERO,

@@ -14,8 +14,7 @@
 //!
 //! The directory of the store holds `database-N` and `values`. A record is the CRC-32C of key and value (u32), then a
 //! type byte (`0` or `2`). After `0` comes the value. After `2` come the number of the value's file (u64) and its
-//! length (u64). All numbers are little-endian. The module [`released`] reads what older versions of this program
-//! stored.
+//! length (u64). All numbers are little-endian. [`legacy_format`] is the store of release 0.1.0.
 
 mod database;
 mod legacy_format;
@@ -35,6 +34,7 @@ use parking_lot::RwLock;
 use super::{KeyValueStore, KvBatch, check_batch, checksum, damaged_value_error};
 use crate::blocking::blocking;
 use database::{RecordChange, SledDatabase};
+use legacy_format::LegacyStore;
 use values::ValueFiles;
 
 /// Bytes of the largest value that is kept in its record.
@@ -55,6 +55,7 @@ struct SledStoreInner {
 
 struct SledStoreState {
     database: SledDatabase,
+    legacy: Option<LegacyStore>,
     /// Files whose records were replaced or removed since the last flush.
     obsolete_files: Vec<u64>,
     /// Why the store refuses all calls; none while it works.
@@ -105,6 +106,10 @@ impl KeyValueStore for SledStore {
     async fn flush(&self) -> io::Result<()> {
         self.run(SledStoreInner::flush).await
     }
+
+    async fn drop_legacy_format(&self) -> io::Result<()> {
+        self.run(SledStoreInner::drop_legacy_format).await
+    }
 }
 
 impl SledStoreInner {
@@ -116,22 +121,29 @@ impl SledStoreInner {
             TryLockError::Error(error) => error,
         })?;
         let values = ValueFiles::open(&path.join("values"))?;
-        let records = match SledDatabase::read_newest(path)? {
-            Some(records) => records,
-            None => legacy_format::read(path, &values)?,
+        let legacy = LegacyStore::open(path)?;
+        let records = match &legacy {
+            Some(legacy) => legacy.import(&values)?,
+            None => SledDatabase::read_newest(path)?.unwrap_or_default(),
         };
         let database = SledDatabase::create(path, &directory, &records)?;
         // The new database is durable, so everything older can be removed.
         database.remove_others(path)?;
-        legacy_format::remove_store(path)?;
+        if legacy.is_none() {
+            legacy_format::remove_store(path, &directory)?;
+        }
         values.retain(records.values().filter_map(|record| ValueRecord::decode(record)?.file()))?;
         directory.sync_all()?;
         // Makes the name of the store's directory durable, in case it is new.
         if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             File::open(parent)?.sync_all()?;
         }
-        let state =
-            RwLock::new(SledStoreState { database, obsolete_files: Vec::new(), failure: None });
+        let state = RwLock::new(SledStoreState {
+            database,
+            legacy,
+            obsolete_files: Vec::new(),
+            failure: None,
+        });
         Ok(Self { path: path.to_owned(), directory, values, state })
     }
 
@@ -170,13 +182,13 @@ impl SledStoreInner {
     fn write(&self, batch: KvBatch) -> io::Result<()> {
         self.with_state(|_| Ok(()))?;
         let mut changes: Vec<RecordChange> = Vec::new();
-        for (key, value) in batch {
-            let record = value.map(|value| store_value(&key, &value, &self.values)).transpose()?;
-            changes.push((key, record));
+        for (key, value) in &batch {
+            let record = value.as_ref().map(|value| store_value(key, value, &self.values));
+            changes.push((key.clone(), record.transpose()?));
         }
         let mut state = self.state.write();
         state.check_not_failed()?;
-        let written = self.apply(&mut state, &changes);
+        let written = self.apply(&mut state, &changes).and_then(|()| state.write_legacy(&batch));
         state.record_failure(&written, "write");
         written
     }
@@ -204,15 +216,37 @@ impl SledStoreInner {
             state.check_not_failed()?;
             std::mem::take(&mut state.obsolete_files)
         };
-        let flushed = self.with_state(|state| state.database.flush());
+        let flushed = self.with_state(SledStoreState::flush);
         self.state.write().record_failure(&flushed, "flush");
         flushed?;
         // No record on the medium refers to these files any more.
         obsolete_files.into_iter().try_for_each(|number| self.values.remove(number))
     }
+
+    fn drop_legacy_format(&self) -> io::Result<()> {
+        let mut state = self.state.write();
+        state.check_not_failed()?;
+        if state.legacy.take().is_none() {
+            return Ok(());
+        }
+        let dropped =
+            state.flush().and_then(|()| legacy_format::remove_store(&self.path, &self.directory));
+        state.record_failure(&dropped, "conversion");
+        dropped
+    }
 }
 
 impl SledStoreState {
+    fn write_legacy(&self, batch: &KvBatch) -> io::Result<()> {
+        let Some(legacy) = &self.legacy else { return Ok(()) };
+        batch.iter().try_for_each(|(key, value)| legacy.write(key, value.as_deref()))
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        self.database.flush()?;
+        self.legacy.as_ref().map_or(Ok(()), LegacyStore::flush)
+    }
+
     fn check_not_failed(&self) -> io::Result<()> {
         match &self.failure {
             Some(failure) => Err(io::Error::other(failure.clone())),

@@ -122,6 +122,7 @@ async fn values_of_the_first_version_are_imported() {
     fs::write(scratch.path().join("snap.FFFFFFFFFFFFFFFF.generating"), "").unwrap();
     for _ in 0..2 {
         let kv = SledStore::open(scratch.path()).await.unwrap();
+        kv.drop_legacy_format().await.unwrap();
         for (key, value) in &values {
             assert_eq!(kv.get(key.as_bytes()).await.unwrap().as_ref(), Some(value), "{key}");
         }
@@ -134,6 +135,29 @@ async fn values_of_the_first_version_are_imported() {
     let older = sled::Config::new().path(scratch.path()).flush_every_ms(None).open();
     let reason = older.expect_err("the first version begins no empty store").to_string();
     assert!(reason.contains("created using pagecache version 1.0"), "{reason}");
+}
+
+#[tokio::test]
+async fn the_store_of_the_first_version_gets_each_change_until_it_is_dropped() {
+    let scratch = TempDir::new().unwrap();
+    let path = scratch.path();
+    store_as_released(path, &[("kept", value(1, 10_000)), ("large", value(2, 10_000))]);
+    let kv = SledStore::open(path).await.unwrap();
+    kv.write(put("large", &value(3, 20_000))).await.unwrap();
+    kv.write(put("small", &value(4, 10))).await.unwrap();
+    kv.write(put("removed", &value(5, 10_000))).await.unwrap();
+    kv.write(vec![(b"removed".to_vec(), None)]).await.unwrap();
+    kv.flush().await.unwrap();
+    drop(kv);
+    File::open(path.join("db")).unwrap().lock().unwrap();
+
+    // Each start reads only the store of the first version, which that program may have changed.
+    fs::remove_dir_all(path.join("values")).unwrap();
+    let kv = SledStore::open(path).await.unwrap();
+    let expected =
+        [("kept", value(1, 10_000)), ("large", value(3, 20_000)), ("small", value(4, 10))];
+    let expected = expected.map(|(key, value)| (key.as_bytes().to_vec(), value));
+    assert_eq!(kv.range(b"a", b"z").await.unwrap(), expected);
 }
 
 #[tokio::test]

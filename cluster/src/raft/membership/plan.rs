@@ -8,11 +8,10 @@ use holdfast_proto::types::NodeId;
 
 use crate::command::NodeIncarnation;
 use crate::members::{MEMBERS_MAX, MemberChange, MemberChangeStatus, MemberInfo};
-use crate::peer_address::PeerAddress;
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
-use crate::state::{ClusterState, NodeStatus};
-use crate::version;
+use crate::raft::version_barrier;
+use crate::state::{ClusterState, NodeRecord, NodeStatus};
 
 /// A new node votes once it lacks no more entries than this: fewer than arrive in a moment.
 const PROMOTION_LAG_MAX: u64 = 256;
@@ -70,11 +69,8 @@ pub enum MemberChangeError {
          cancel that with `holdfast node remove {0}`"
     )]
     OtherNodeBeingAdded(u64),
-    #[error(
-        "{0} is a DNS name, which nodes before Holdfast 0.4 cannot resolve: update all nodes first, \
-         or use an IP address"
-    )]
-    NamesUnsupported(String),
+    #[error("the cluster is from a release before 0.5.0: finish its update before you add a node")]
+    NotUpdated,
     #[error("a cluster has at most {max} nodes: remove one first", max = MEMBERS_MAX)]
     TooManyMembers,
     #[error("there is no node {node}: the members are {members}")]
@@ -139,6 +135,11 @@ impl MembershipView {
             return MembershipAction::FinishJointConfig;
         }
         let planned = match change {
+            MemberChange::Add { .. } | MemberChange::Replace { .. }
+                if version_barrier::is_closed(&self.state) =>
+            {
+                Err(MemberChangeError::NotUpdated)
+            }
             MemberChange::Add { node, address } => self.add(*node, address),
             MemberChange::Remove { node } => self.remove(*node),
             MemberChange::Replace { old, new, address } => self.replace(*old, *new, address),
@@ -165,6 +166,9 @@ impl MembershipView {
             let text = format!("node {} is not a member any more", node.0);
             return Ok(MembershipAction::Report(MemberChangeStatus::Done(text)));
         };
+        if let Some(action) = self.prepare_removal_at_barrier(member) {
+            return Ok(action);
+        }
         self.check_drained(node)?;
         if member.is_voter {
             let remaining: Vec<&MemberInfo> =
@@ -175,6 +179,38 @@ impl MembershipView {
             self.check_quorum(&remaining.iter().map(|member| member.node).collect(), node)?;
         }
         Ok(self.retire(node, None))
+    }
+
+    /// The step that precedes the removal of an absent member while the version barrier is closed. The other nodes join only once
+    /// the member has lost its vote, and only then can they fence it and take over from it. None if no such step is left.
+    fn prepare_removal_at_barrier(&self, member: &MemberInfo) -> Option<MembershipAction> {
+        let node = member.node;
+        let is_present = node == self.own_id || self.responsive.contains(&node);
+        if is_present || !version_barrier::is_closed(&self.state) {
+            return None;
+        }
+        if member.is_voter {
+            return Some(MembershipAction::Demote { node });
+        }
+        let record = self.state.node(node)?;
+        let has_joined = |(_, other): (NodeId, &NodeRecord)| {
+            !other.has_ended()
+                && other.identity.supported_version() >= version_barrier::OLDEST_SERVED
+        };
+        let progress = if !self.state.nodes().any(has_joined) {
+            format!(
+                "node {node} does not vote any more, and no updated node has joined yet: see `holdfast status`"
+            )
+        } else if !record.has_ended() {
+            format!(
+                "node {node} is not fenced yet. If its host is off, run `holdfast node fence {node} --yes --confirm-off`"
+            )
+        } else if self.check_drained(node).is_err() {
+            format!("the sessions of node {node} are ending")
+        } else {
+            return None;
+        };
+        Some(MembershipAction::Report(MemberChangeStatus::InProgress(progress)))
     }
 
     fn replace(
@@ -230,10 +266,6 @@ impl MembershipView {
         }
         if self.state.is_removed(node) {
             return Err(MemberChangeError::IdWasRemoved(node.0));
-        }
-        let is_name = matches!(address.parse(), Ok(PeerAddress::Name { .. }));
-        if is_name && self.state.version() < version::DNS_NAMES {
-            return Err(MemberChangeError::NamesUnsupported(address.to_owned()));
         }
         if let Some(other) = self.members.iter().find(|member| member.address == address) {
             return Err(MemberChangeError::AddressInUse {

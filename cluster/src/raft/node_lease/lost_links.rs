@@ -22,7 +22,7 @@ use crate::raft::network::LinkEvent;
 use crate::raft::peers::roster::MemberRoster;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::raft::type_config::{TypeConfig, Vote};
-use crate::version::EARLY_ELECTIONS;
+use crate::raft::version_barrier;
 use crate::{sometimes, task};
 
 /// The host of a process that has ended refuses a connection within this time. A leader that is silent may only be slow.
@@ -58,10 +58,9 @@ impl LostLinkWatcher {
                 }
             }
             let vote = watcher.submitter.raft.metrics().borrow_watched().vote;
-            if vote.committed
-                && vote.leader_id.voted_for == peer
-                && state.version() >= EARLY_ELECTIONS
-            {
+            // The leader of an older release may grant node leases without asking its quorum.
+            let may_elect_early = !version_barrier::is_closed(&state);
+            if vote.committed && vote.leader_id.voted_for == peer && may_elect_early {
                 let watcher = Arc::clone(&watcher);
                 task::spawn(async move {
                     if let Err(error) = watcher.replace_leader_if_gone(vote).await {

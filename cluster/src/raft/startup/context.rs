@@ -54,5 +54,5 @@ pub(super) struct StartupServices {
     pub(super) fencing: Arc<FencingService>,
     pub(super) member_changes: Arc<MemberChangeExecutor>,
     pub(super) log_health: Arc<LogHealth>,
-    pub(super) waits_for_storage: Arc<AtomicBool>,
+    pub(super) only_votes: Arc<AtomicBool>,
 }

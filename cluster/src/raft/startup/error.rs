@@ -52,6 +52,11 @@ pub enum StartError {
     Raft(String),
     #[error("the cluster refuses this node: {0}")]
     Rejected(String),
+    #[error(
+        "node {0} has returned with a release before 0.5.0 while the cluster was being updated. Update it, and start \
+         this node again"
+    )]
+    OlderMember(NodeId),
     #[error("the cluster refuses the join: {0:?}")]
     JoinRefused(CommandRefusal),
     #[error("the node was shut down before it had joined the cluster")]

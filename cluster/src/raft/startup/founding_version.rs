@@ -15,6 +15,7 @@ use crate::command::{ClusterCommand, Command};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::raft::member::ClusterMember;
+use crate::raft::version_barrier::OLDEST_SERVED;
 use crate::version;
 
 /// How long one attempt may take; attempts go on until there is a quorum.
@@ -31,9 +32,9 @@ impl MemberStartup {
         // A program may have been replaced by an older one before the cluster had a quorum.
         let own_version = founding_version.min(self.config.identity.supported_version());
         let is_pending = || node.replica.state().version() == version::FIRST;
-        while !node.is_arbiter() && own_version > version::FIRST && is_pending() {
+        while !node.is_arbiter() && is_pending() {
             let version = common_version(node, own_version).await;
-            if version == version::FIRST {
+            if version < OLDEST_SERVED {
                 break;
             }
             let command = Command::Cluster(ClusterCommand::ActivateVersion { version });

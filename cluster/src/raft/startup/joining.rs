@@ -25,7 +25,6 @@ use crate::raft::peers::identities::PeerIdentityError;
 use crate::raft::peers::roster::MemberRoster;
 use crate::raft::storage::Raft;
 use crate::state::limits;
-use crate::version;
 
 /// How long one attempt to join may take; attempts go on until there is a quorum.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,6 +57,8 @@ impl MemberStartup {
         if self.data_directory.is_initialized() {
             return Ok(());
         }
+        // A node that has never served only looks for its volumes, so an administrator may learn of a missing one now.
+        self.ports.storage.begin();
         let node = self.config.node.0;
         let address = self.config.member_address();
         tracing::info!(
@@ -145,17 +146,17 @@ impl MemberStartup {
         loop {
             let mut troubles = self.ports.storage.volume_troubles();
             if troubles.is_empty() {
-                services.waits_for_storage.store(false, Ordering::Release);
+                services.only_votes.store(false, Ordering::Release);
                 return;
             }
             if Instant::now() >= next_report {
-                services.waits_for_storage.store(true, Ordering::Release);
+                services.only_votes.store(true, Ordering::Release);
                 limits::truncate_volume_troubles(&mut troubles);
                 let state = services.submitter.replica.state();
                 let has_changed = state
                     .node(self.config.node)
                     .is_some_and(|record| record.has_ended() && record.volume_troubles != troubles);
-                if has_changed && state.version() >= version::VOLUME_HEALTH {
+                if has_changed {
                     let command = Command::Cluster(ClusterCommand::ReportVolumes { troubles });
                     let outcome = services
                         .submitter

@@ -11,4 +11,5 @@ pub mod recovery;
 pub mod start;
 #[cfg(not(madsim))]
 pub mod thread;
+mod update_wait;
 pub mod view;

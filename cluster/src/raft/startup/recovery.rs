@@ -13,7 +13,7 @@ use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 use super::data_directory::{DataDirectoryRecord, DirectoryRecordError};
-use crate::command::{ClusterCommand, Command, FenceProof, SubmitId, VolumeStep};
+use crate::command::{ClusterCommand, FenceProof, SubmitId, VolumeStep};
 use crate::disk::Disk;
 use crate::encoding::{self, EncodingError};
 use crate::kv::KeyValueStore;
@@ -24,7 +24,9 @@ use crate::raft::storage::snapshot_store::SnapshotStore;
 use crate::raft::type_config::{
     CommandBytes, CommittedLeaderId, Entry, LogId, Membership, PeerNode, Vote,
 };
+use crate::raft::version_barrier;
 use crate::state::{ClusterState, CommandEntry as StateEntry};
+use crate::version;
 use crate::wal::{LogPosition, WalConfig, WalError};
 
 /// Why a data directory cannot be read, or not become a cluster.
@@ -216,7 +218,8 @@ impl SurvivingNode {
         Ok(self.log.wal().close().await?)
     }
 
-    /// The commands that end and remove the other nodes, and mark the volumes anew. They are tried on the state.
+    /// The commands that end and remove the other nodes, open the version barrier, and mark the volumes anew. They are tried on
+    /// the state.
     fn recovery_entries(
         &self,
         volume_ids: &BTreeMap<VolumeId, Guid>,
@@ -224,85 +227,76 @@ impl SurvivingNode {
     ) -> Result<Vec<StateEntry>, RecoveryError> {
         let node = self.node();
         let own = self.state.node(node).ok_or(RecoveryError::NoServer(node))?;
-        let identity = own.identity.clone();
-        let proof = FenceProof::Command { exit_status: 0 };
+        let mut identity = own.identity.clone();
         let mut dry_run = DryRun {
+            node,
+            random,
             state: self.state.clone(),
             next_index: self.last.index + 2,
             entries: Vec::new(),
         };
-        let mut submit = |command| {
-            let sequence = random.next_u64() >> 1;
-            dry_run.submit(SubmitId { node, incarnation: Incarnation(0), sequence }, command)
-        };
-        if own.has_ended() {
+        let is_outdated = version_barrier::is_closed(&self.state);
+        if is_outdated {
+            // Only a join records this program.
+            dry_run.fence(node)?;
+            identity.machine_version = version::NEWEST;
+        }
+        if is_outdated || own.has_ended() {
             // The state removes a node only if another one can inherit from it. This incarnation ends when the node
             // starts.
-            submit(Command::Cluster(ClusterCommand::JoinNode {
-                node,
-                identity: identity.clone(),
-                proof: FenceProof::Rejoined,
-            }))?;
+            let proof = FenceProof::Rejoined;
+            dry_run.submit(ClusterCommand::JoinNode { node, identity, proof })?;
         }
         for other in self.other_nodes().into_keys() {
-            if let Some(record) = self.state.node(other).filter(|record| !record.has_ended()) {
-                let incarnation = record.node_incarnation(other);
-                submit(Command::Cluster(ClusterCommand::FenceNode {
-                    incarnation,
-                    proof: proof.clone(),
-                    volumes: Vec::new(),
-                }))?;
-            }
-            submit(Command::Cluster(ClusterCommand::RemoveNode { node: other }))?;
+            dry_run.fence(other)?;
+            dry_run.submit(ClusterCommand::RemoveNode { node: other })?;
         }
-        if self.state.version() >= crate::version::VOLUME_IDS {
-            for (volume, volume_id) in volume_ids {
-                submit(Command::Cluster(ClusterCommand::RecordVolumeGuid {
-                    volume: *volume,
-                    guid: *volume_id,
-                    replace: true,
-                }))?;
-            }
+        if is_outdated {
+            dry_run.submit(ClusterCommand::ActivateVersion { version: version::NEWEST })?;
         }
-        if self.state.version() >= crate::version::VOLUME_GENERATIONS {
-            for volume in self.state.moving_volumes() {
-                let step = VolumeStep::DistrustCopies;
-                submit(Command::Cluster(ClusterCommand::ChangeVolume {
-                    volume: volume.id,
-                    epoch: volume.epoch,
-                    step,
-                }))?;
-            }
+        for (&volume, &guid) in volume_ids {
+            dry_run.submit(ClusterCommand::RecordVolumeGuid { volume, guid, replace: true })?;
+        }
+        for volume in dry_run.state.clone().moving_volumes() {
+            let step = VolumeStep::DistrustCopies;
+            dry_run.submit(ClusterCommand::ChangeVolume {
+                volume: volume.id,
+                epoch: volume.epoch,
+                step,
+            })?;
         }
         // Nobody else is left to run a fence command, and the node must not run it against its own host.
-        if identity.requires_fence_command || !identity.fence_command_volumes.is_empty() {
-            let incarnation = dry_run.state.node(node).map(|record| record.node_incarnation(node));
-            let incarnation = incarnation.ok_or(RecoveryError::NoServer(node))?;
-            let submit =
-                SubmitId { node, incarnation: Incarnation(0), sequence: random.next_u64() >> 1 };
-            dry_run.submit(
-                submit,
-                Command::Cluster(ClusterCommand::FenceNode {
-                    incarnation,
-                    proof,
-                    volumes: Vec::new(),
-                }),
-            )?;
+        if own.identity.requires_fence_command || !own.identity.fence_command_volumes.is_empty() {
+            dry_run.fence(node)?;
         }
         Ok(dry_run.entries)
     }
 }
 
-/// Applies entries to a copy of the state.
-struct DryRun {
+/// Applies entries of `node` to a copy of the state.
+struct DryRun<'a> {
+    node: NodeId,
+    random: &'a dyn RandomSource,
     state: ClusterState,
     next_index: u64,
     entries: Vec<StateEntry>,
 }
 
-impl DryRun {
-    fn submit(&mut self, submit: SubmitId, command: Command) -> Result<(), RecoveryError> {
-        let entry = StateEntry { elapsed_nanos: 0, submit, command };
+impl DryRun<'_> {
+    /// Ends the incarnation of a node, if it has one.
+    fn fence(&mut self, node: NodeId) -> Result<(), RecoveryError> {
+        let Some(record) = self.state.node(node).filter(|record| !record.has_ended()) else {
+            return Ok(());
+        };
+        let incarnation = record.node_incarnation(node);
+        let proof = FenceProof::Command { exit_status: 0 };
+        self.submit(ClusterCommand::FenceNode { incarnation, proof, volumes: Vec::new() })
+    }
+
+    fn submit(&mut self, command: ClusterCommand) -> Result<(), RecoveryError> {
+        let sequence = self.random.next_u64() >> 1;
+        let submit = SubmitId { node: self.node, incarnation: Incarnation(0), sequence };
+        let entry = StateEntry { elapsed_nanos: 0, submit, command: command.into() };
         if let Outcome::Refused(refusal) = self.state.apply(self.next_index, &entry).outcome {
             return Err(RecoveryError::Refused(format!("{refusal:?} for {:?}", entry.command)));
         }

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_proto::types::Guid;
+use holdfast_proto::types::{Guid, Incarnation};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::context::{MemberPorts, MemberStartup, StartupServices};
-use super::data_directory::DataDirectoryRecord;
+use super::data_directory::{DataDirectoryRecord, DirectoryRecordError};
 use super::error::StartError;
 use super::founders::founding_members;
 use super::view::StartupView;
@@ -98,8 +98,9 @@ pub struct StartedMember {
 }
 
 impl ClusterMember {
-    /// Starts the node and joins the cluster. Returns once the join is applied here, which needs a quorum. The caller
-    /// holds the exclusive lock of the data directory, which proves that earlier processes of this node have ended.
+    /// Starts the node and joins the cluster. Returns once the join is applied here, which needs a quorum, and the
+    /// version barrier is open. The caller holds the exclusive lock of the data directory, which proves that earlier
+    /// processes of this node have ended.
     ///
     /// # Errors
     /// See [`StartError`]. A missing quorum or missing storage is no error: the node waits for it.
@@ -215,6 +216,10 @@ impl MemberStartup {
         self.tasks.spawn(lost_links.run(events));
         let joined = async {
             self.wait_for_admission(&raft, &log_health).await?;
+            let no_incarnation = NodeIncarnation { node: self.config.node, number: Incarnation(0) };
+            let voter = self.new_member(no_incarnation, 0, &services, &identities);
+            self.wait_for_updated_programs(&services, voter).await;
+            self.ports.storage.begin();
             tokio::select! {
                 biased;
                 joined = self.join(&services) => joined,
@@ -234,8 +239,10 @@ impl MemberStartup {
             joined = joined => joined?,
         };
         handshake.incarnation.store(incarnation.number.0, Ordering::Release);
-        let node = self.start_member(incarnation, session_prefix, services, identities);
+        let node = self.start_member(incarnation, session_prefix, &services, &identities);
         self.activate_founding_version(&node).await?;
+        self.wait_for_activation(&node).await?;
+        self.ports.kv.drop_legacy_format().await.map_err(DirectoryRecordError::from)?;
         Ok(StartedMember { node, effects })
     }
 
@@ -244,34 +251,43 @@ impl MemberStartup {
         &self,
         incarnation: NodeIncarnation,
         session_prefix: u32,
-        services: StartupServices,
-        identities: Arc<PeerIdentities>,
+        services: &StartupServices,
+        identities: &Arc<PeerIdentities>,
     ) -> Arc<ClusterMember> {
         if !self.is_arbiter() {
-            self.start_incarnation(incarnation, &services.submitter.replica, &services);
+            self.start_incarnation(incarnation, &services.submitter.replica, services);
         }
-        let node = ClusterMember {
+        let node = self.new_member(incarnation, session_prefix, services, identities);
+        self.tasks.spawn(node.clone().watch_raft());
+        self.tasks.spawn(node.clone().watch_rejection());
+        node
+    }
+
+    fn new_member(
+        &self,
+        incarnation: NodeIncarnation,
+        session_prefix: u32,
+        services: &StartupServices,
+        identities: &Arc<PeerIdentities>,
+    ) -> Arc<ClusterMember> {
+        Arc::new(ClusterMember {
             incarnation,
             session_prefix,
             raft: services.submitter.raft.clone(),
             replica: services.submitter.replica.clone(),
             links: services.submitter.links.clone(),
-            submitter: services.submitter,
+            submitter: services.submitter.clone(),
             read_batcher: Default::default(),
             is_replication_paced: !self.config.replication_delay.is_zero(),
-            log_health: services.log_health,
+            log_health: services.log_health.clone(),
             roster: services.member_changes.roster.clone(),
-            member_changes: services.member_changes,
-            identities,
+            member_changes: services.member_changes.clone(),
+            identities: identities.clone(),
             peer_handler: self.ports.peer_handler.clone(),
-            grantor: services.grantor,
-            fencing: services.fencing,
+            grantor: services.grantor.clone(),
+            fencing: services.fencing.clone(),
             tasks: self.tasks.clone(),
-        };
-        let node = Arc::new(node);
-        self.tasks.spawn(node.clone().watch_raft());
-        self.tasks.spawn(node.clone().watch_rejection());
-        node
+        })
     }
 
     /// The members that the data directory lists.
@@ -441,9 +457,9 @@ impl MemberStartup {
             in_flight: Arc::new(InFlightCommands::default()),
         };
         self.tasks.spawn(leader_loop.run());
-        let waits_for_storage = Arc::<AtomicBool>::default();
+        let only_votes = Arc::<AtomicBool>::default();
         let log_monitor = LogMonitor {
-            waits_for_storage: waits_for_storage.clone(),
+            only_votes: only_votes.clone(),
             identities: identities.clone(),
             own_process: handshake.process(),
             health: log.clone(),
@@ -464,7 +480,7 @@ impl MemberStartup {
             fencing,
             member_changes,
             log_health: log.clone(),
-            waits_for_storage,
+            only_votes,
         }
     }
 

@@ -22,9 +22,9 @@ pub const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 
 const RECORD_KEY: &[u8] = b"snapshot/current";
 /// Bytes of one piece: a file in the store of a real node.
-const PIECE_BYTES: usize = 8 << 20;
-/// Bytes of a piece if the record does not say.
-const LEGACY_PIECE_BYTES: u32 = 256 << 10;
+pub const PIECE_BYTES: u32 = 8 << 20;
+/// The only size of a piece that release 0.1.0 reads. Its records name none.
+pub const LEGACY_PIECE_BYTES: u32 = 256 << 10;
 
 /// The bytes of a snapshot, as Raft passes them around.
 pub enum SnapshotContent {
@@ -68,7 +68,12 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// Errors of the store.
-    pub async fn save(&self, meta: &SnapshotMetaOf<TypeConfig>, data: &Bytes) -> io::Result<()> {
+    pub async fn save(
+        &self,
+        meta: &SnapshotMetaOf<TypeConfig>,
+        data: &Bytes,
+        piece_bytes: u32,
+    ) -> io::Result<()> {
         let _guard = self.save_lock.lock().await;
         let current = self.record().await?;
         if let Some(current) = &current
@@ -81,8 +86,8 @@ impl SnapshotStore {
             _ => 0,
         };
         let mut crc32c = 0;
-        for (number, start) in (0..data.len()).step_by(PIECE_BYTES).enumerate() {
-            let piece = data.slice(start..data.len().min(start + PIECE_BYTES));
+        for (number, start) in (0..data.len()).step_by(piece_bytes as usize).enumerate() {
+            let piece = data.slice(start..data.len().min(start + piece_bytes as usize));
             // Piece by piece, so that Raft runs in between.
             crc32c = crc32c::crc32c_append(crc32c, &piece);
             self.kv.write(vec![(piece_key(slot, number as u64), Some(piece))]).await?;
@@ -93,7 +98,7 @@ impl SnapshotStore {
             length: data.len() as u64,
             crc32c,
             meta: Some(encode_snapshot_meta(meta)),
-            piece_bytes: PIECE_BYTES as u32,
+            piece_bytes,
         };
         let record = Bytes::from(record.encode_to_vec());
         self.kv.write(vec![(RECORD_KEY.to_vec(), Some(record))]).await?;
@@ -212,15 +217,15 @@ mod tests {
         let kv = DiskStore::open(SimDisk::new(1, SimLatency::NONE).boot()).await.unwrap();
         let store = Arc::new(SnapshotStore::new(Arc::new(kv)));
         assert!(store.current().await.unwrap().is_none());
-        let large = Bytes::from(vec![7; PIECE_BYTES + 1]);
-        store.save(&meta(1), &large).await.unwrap();
+        let large = Bytes::from(vec![7; PIECE_BYTES as usize + 1]);
+        store.save(&meta(1), &large, PIECE_BYTES).await.unwrap();
         let current = store.current().await.unwrap().unwrap();
         assert!(matches!(current.snapshot, SnapshotContent::Saved(_)));
         let loaded = current.snapshot.load(current.meta).await.unwrap();
         assert!(loaded.meta == meta(1) && loaded.snapshot == large);
 
         let replaced = store.current().await.unwrap().unwrap();
-        store.save(&meta(2), &Bytes::from_static(b"small")).await.unwrap();
+        store.save(&meta(2), &Bytes::from_static(b"small"), PIECE_BYTES).await.unwrap();
         let loaded = replaced.snapshot.load(replaced.meta).await.unwrap();
         assert_eq!((loaded.meta, &loaded.snapshot[..]), (meta(2), &b"small"[..]));
     }

@@ -14,7 +14,7 @@ use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 
-use super::snapshot_store::{SnapshotContent, SnapshotStore};
+use super::snapshot_store::{LEGACY_PIECE_BYTES, PIECE_BYTES, SnapshotContent, SnapshotStore};
 use crate::blocking::{block_in_place, drop_in_background};
 use crate::command::{ClusterCommand, Command};
 use crate::effect::EffectId;
@@ -24,6 +24,7 @@ use crate::raft::change_reports::ReportReader;
 use crate::raft::log_health::LogHealth;
 use crate::raft::replica::{AppliedBatch, LocalReplica};
 use crate::raft::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
+use crate::raft::version_barrier;
 use crate::state::ClusterState;
 use crate::version;
 use crate::wal::LogPosition;
@@ -256,7 +257,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let entries = self.applied_index().unwrap_or(0).saturating_sub(self.last_snapshot);
         // The log that it would replace can stay until there is space.
         let opens = self.state.open_count();
-        let is_due = is_snapshot_worthwhile(entries, opens)
+        // An older program may be started again, and finds the snapshot that it or its leader has encoded.
+        let is_due = !version_barrier::is_closed(&self.state)
+            && is_snapshot_worthwhile(entries, opens)
             && self.log_health.has_space_for_snapshot(opens as u64 * BYTES_PER_OPEN);
         match force || is_due {
             true => Some(self.get_snapshot_builder().await),
@@ -286,7 +289,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             snapshot.load(meta.clone()).await?;
         // Decoded first, so that nothing changes if the bytes cannot be used. Saved before it is published.
         let state = self.decode(snapshot.clone()).await?;
-        save(&self.log_health, &self.snapshots, &meta, &snapshot).await?;
+        let piece_bytes =
+            if version_barrier::is_closed(&state) { LEGACY_PIECE_BYTES } else { PIECE_BYTES };
+        save(&self.log_health, &self.snapshots, &meta, &snapshot, piece_bytes).await?;
         sometimes!("snapshot_takes_the_place_of_entries");
         self.restore(&meta, state);
         Ok(())
@@ -317,7 +322,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let state = std::mem::take(&mut self.state);
         let encode = move || encoding::encode_snapshot(&state);
         let snapshot = crate::blocking::background(encode).await?;
-        save(&self.log_health, &self.snapshots, &self.meta, &snapshot).await?;
+        save(&self.log_health, &self.snapshots, &self.meta, &snapshot, PIECE_BYTES).await?;
         drop_in_background(snapshot);
         let snapshot = SnapshotContent::Saved(Arc::clone(&self.snapshots));
         Ok(SnapshotOf::<TypeConfig, _> { meta: self.meta.clone(), snapshot })
@@ -332,9 +337,10 @@ async fn save(
     snapshots: &SnapshotStore,
     meta: &SnapshotMetaOf<TypeConfig>,
     snapshot: &Bytes,
+    piece_bytes: u32,
 ) -> io::Result<()> {
     log.flush().await?;
-    snapshots.save(meta, snapshot).await
+    snapshots.save(meta, snapshot, piece_bytes).await
 }
 
 fn changes_incarnations(command: &Command) -> bool {

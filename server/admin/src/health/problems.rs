@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_cluster::command::VolumeTroubleKind;
+use holdfast_cluster::raft::version_barrier;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_host::fence::{FENCE_TROUBLE_PREFIX, missing};
 use holdfast_node::storage_health;
@@ -89,10 +90,22 @@ fn cluster_outage(status: &pb::StatusReply) -> Option<Problem> {
     })
 }
 
+/// True if the outdated nodes keep this one from serving. No other node names any before it has joined.
+fn waits_for_update(status: &pb::StatusReply) -> bool {
+    status.nodes.is_empty() && !status.outdated_nodes.is_empty()
+}
+
 /// What keeps the node from trying to join.
 pub(super) fn startup_obstacle(status: &pb::StatusReply) -> Option<Problem> {
     let node = status.node;
     let urgency = Urgency::Isolation;
+    if waits_for_update(status) {
+        return Some(Problem {
+            urgency,
+            finding: format!("node {node} waits for the update of other nodes"),
+            advice: version_barrier::explain(node, &status.outdated_nodes),
+        });
+    }
     if let Some(pb::MissingVolume { volume, why }) = status.missing_volumes.first() {
         return Some(Problem {
             urgency,

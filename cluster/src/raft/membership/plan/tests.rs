@@ -7,6 +7,7 @@ use crate::command::{
     ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity, SubmitId, UserSettings,
 };
 use crate::state::CommandEntry;
+use crate::version;
 
 fn address(node: u64) -> String {
     format!("127.0.0.{node}:7000")
@@ -16,19 +17,31 @@ fn member(node: u64, is_voter: bool) -> MemberInfo {
     MemberInfo { node: NodeId(node), address: address(node), is_voter, is_arbiter: false }
 }
 
-/// A state in which these nodes joined one after the other, at the indexes 1, 2, 3...
+/// A state with the newest version, in which these nodes joined one after the other.
 fn joined(nodes: &[u64]) -> ClusterState {
+    joined_at(version::NEWEST, nodes)
+}
+
+fn joined_at(version: u32, nodes: &[u64]) -> ClusterState {
     let mut state = ClusterState::default();
+    let bootstrap = ClusterCommand::BootstrapCluster {
+        cluster_id: Guid([1; 16]),
+        server_guid: Guid([2; 16]),
+        name: "FILES".to_owned(),
+        timers: ClusterTimers::default(),
+    };
+    apply(&mut state, 1, bootstrap.into());
+    apply(&mut state, 1, ClusterCommand::ActivateVersion { version }.into());
     for node in nodes {
-        let proof = FenceProof::Rejoined;
-        let identity = NodeIdentity::default();
-        apply(
-            &mut state,
-            *node,
-            Command::Cluster(ClusterCommand::JoinNode { node: NodeId(*node), identity, proof }),
-        );
+        join(&mut state, *node, version);
     }
     state
+}
+
+fn join(state: &mut ClusterState, node: u64, machine_version: u32) {
+    let identity = NodeIdentity { machine_version, ..NodeIdentity::default() };
+    let proof = FenceProof::Rejoined;
+    apply(state, node, ClusterCommand::JoinNode { node: NodeId(node), identity, proof }.into());
 }
 
 fn apply(state: &mut ClusterState, node: u64, command: Command) {
@@ -36,9 +49,6 @@ fn apply(state: &mut ClusterState, node: u64, command: Command) {
     let incarnation = match command {
         Command::Cluster(ClusterCommand::LeaveNode { incarnation: node_incarnation })
         | Command::LogOn { incarnation: node_incarnation, .. } => node_incarnation.number,
-        Command::Cluster(ClusterCommand::ActivateVersion { .. }) => {
-            incarnation_of(state, node).number
-        }
         _ => Incarnation(0),
     };
     let submit = SubmitId { node: NodeId(node), incarnation, sequence: index };
@@ -277,35 +287,29 @@ fn an_arbiter_counts_while_it_answers_and_never_joins() {
     assert_eq!(view.plan(&remove(3)), MembershipAction::Retire { old: NodeId(3), new: None });
 }
 
-#[test]
-fn a_node_with_a_name_is_added_only_once_all_nodes_resolve_names() {
-    let address = "host4:7000".to_owned();
-    let change = MemberChange::Add { node: NodeId(4), address: address.clone() };
-    assert_refused(&view(), &change, "update all nodes first");
+const BEFORE_BARRIER: u32 = version_barrier::OLDEST_SERVED - 1;
 
-    let mut state = ClusterState::default();
-    let identity = NodeIdentity { machine_version: version::DNS_NAMES, ..NodeIdentity::default() };
-    apply(
-        &mut state,
-        1,
-        Command::Cluster(ClusterCommand::JoinNode {
-            node: NodeId(1),
-            identity,
-            proof: FenceProof::Rejoined,
-        }),
-    );
-    let bootstrap = Command::Cluster(ClusterCommand::BootstrapCluster {
-        cluster_id: Guid([1; 16]),
-        server_guid: Guid([2; 16]),
-        name: "FILES".to_owned(),
-        timers: ClusterTimers::default(),
-    });
-    apply(&mut state, 2, bootstrap);
-    apply(
-        &mut state,
-        1,
-        Command::Cluster(ClusterCommand::ActivateVersion { version: version::DNS_NAMES }),
-    );
-    let updated = MembershipView { state: Arc::new(state), ..view() };
-    assert_eq!(updated.plan(&change), MembershipAction::AddLearner { node: NodeId(4), address });
+#[test]
+fn no_node_is_added_at_the_version_barrier() {
+    let view = MembershipView { state: Arc::new(joined_at(BEFORE_BARRIER, &[1, 2, 3])), ..view() };
+    assert_refused(&view, &add(4), "finish its update");
+}
+
+#[test]
+fn at_the_version_barrier_an_absent_member_loses_its_vote_before_it_is_removed() {
+    let mut state = joined_at(BEFORE_BARRIER, &[1, 2, 3]);
+    let step = |state: &ClusterState, is_voter| {
+        let members = vec![member(1, true), member(2, true), member(3, is_voter)];
+        MembershipView { state: Arc::new(state.clone()), members, ..view() }.plan(&remove(3))
+    };
+    let waits_for = |state: &ClusterState, reason| {
+        let action = step(state, false);
+        matches!(&action, MembershipAction::Report(MemberChangeStatus::InProgress(text)) if text.contains(reason))
+    };
+    assert_eq!(step(&state, true), MembershipAction::Demote { node: NodeId(3) });
+    assert!(waits_for(&state, "no updated node has joined"));
+    join(&mut state, 1, version::NEWEST);
+    assert!(waits_for(&state, "--confirm-off"));
+    leave(&mut state, 3);
+    assert_eq!(step(&state, false), MembershipAction::Retire { old: NodeId(3), new: None });
 }
