@@ -50,7 +50,6 @@ use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
 use crate::state::{ClusterState, NameHolder};
 use crate::task;
-use crate::version::STAGED_CREATES;
 
 /// How long a submit or a read index is repeated without a result.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -364,10 +363,7 @@ impl Cluster for ClusterMember {
     }
 
     fn defer_end(&self, step: NameHolder) -> BoxFuture<'static, ()> {
-        match self.state().version() >= STAGED_CREATES {
-            true => Box::pin(self.submitter.deferred_ends.offer(step)),
-            false => Box::pin(async {}),
-        }
+        Box::pin(self.submitter.deferred_ends.offer(step))
     }
 
     async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError> {

@@ -83,8 +83,8 @@ pub(super) async fn probe_for_conflicts(
                 Ok(_) => None,
                 Err(error) => Some(AddressCheck::Failed(error.to_string())),
             };
-        let too_old = || AddressCheck::Failed("its program is too old to ask".to_owned());
-        (incarnation.node, verdict.unwrap_or_else(too_old))
+        let is_starting = || AddressCheck::Failed("it does not serve yet".to_owned());
+        (incarnation.node, verdict.unwrap_or_else(is_starting))
     });
     let mut probe_errors = Vec::new();
     let mut has_verdict = false;

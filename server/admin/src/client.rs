@@ -615,16 +615,13 @@ impl AdminClient {
         Ok(self.stub.examine_volume(request).await?.into_inner().findings)
     }
 
-    /// What the node's examination of a volume is doing. Empty if none runs, or if the node is too
-    /// old to report it.
+    /// What the node's examination of a volume is doing. Empty if none runs.
     ///
     /// # Errors
     /// The node does not answer.
     pub async fn examination_activity(&mut self, volume: u64) -> Result<String, AdminError> {
-        match self.stub.show_examination(pb::ExamineVolumeRequest { volume }).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(String::new()),
-            reply => Ok(reply?.into_inner().activity),
-        }
+        let request = pb::ExamineVolumeRequest { volume };
+        Ok(self.stub.show_examination(request).await?.into_inner().activity)
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct ContactRecord {
     failures: Option<FailedRequests>,
     /// The newest version of the state machine that the member supported at its last reply.
     pub machine_version: Option<u32>,
-    /// The report in the last reply. A node that is starting sends none, nor does an arbiter before 0.5.0.
+    /// The report in the last reply. A node that is starting sends none.
     pub report: Option<Serving>,
 }
 

@@ -10,7 +10,6 @@ use holdfast_cluster::command::{
 };
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, limits};
-use holdfast_cluster::version;
 use holdfast_doctor::domain::check_keys;
 use holdfast_node::Node;
 use holdfast_node::server_identity::ServerIdentity;
@@ -112,9 +111,7 @@ pub(super) fn settings_with_keytab(
         )));
     }
     let keytab = Keytab(stored);
-    let may_schedule = request.exclusive
-        && state.version() >= version::WINDOWS_SERVICES
-        && changeable_account(&keytab).is_ok();
+    let may_schedule = request.exclusive && changeable_account(&keytab).is_ok();
     let password_days = match may_schedule {
         true if before.realm == realm => before.password_days,
         true => DEFAULT_PASSWORD_DAYS,
@@ -347,14 +344,10 @@ mod tests {
 
     #[test]
     fn only_a_new_member_with_an_account_of_its_own_gets_a_schedule() {
-        let newest = version::NEWEST;
-        for (version, handovers) in [
-            (newest, [(true, 30), (true, 30)]),
-            (newest, [(true, 30), (false, 0)]),
-            (newest, [(false, 0), (true, 0)]),
-            (version::RELEASE_0_2, [(true, 0), (true, 0)]),
-        ] {
-            let cluster = testing::SingleNodeCluster::at_version(version);
+        for handovers in
+            [[(true, 30), (true, 30)], [(true, 30), (false, 0)], [(false, 0), (true, 0)]]
+        {
+            let cluster = testing::SingleNodeCluster::new();
             for (exclusive, days) in handovers {
                 let keytab = keytab(&[TestKey { principal: "FILES$", ..key(1, 1) }]);
                 let request = pb::PutKeytabRequest { keytab, exclusive, ..Default::default() };

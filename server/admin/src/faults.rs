@@ -13,7 +13,7 @@ use holdfast_proto::pb::doctor;
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
 
-use super::nodes::{live_nodes, node_record, query_serving};
+use super::nodes::{live_nodes, node_record};
 use super::pb;
 use super::pb::fault_target::Answer;
 
@@ -79,10 +79,6 @@ pub(super) async fn inject(
             node.0, reply.trouble
         ))),
         Ok(_) => Ok(()),
-        Err(Answer::TooOld) => Err(Status::failed_precondition(format!(
-            "node {} is too old to let faults happen: update its program",
-            node.0
-        ))),
         Err(_) => Err(Status::unavailable(format!("node {} does not answer", node.0))),
     }
 }
@@ -94,10 +90,8 @@ async fn send_fault_request(
 ) -> Result<doctor::FaultAnswer, Answer> {
     match cluster.request_peer(node, PeerRequest::Examine(payload), REPLY_TIMEOUT).await {
         Ok(PeerReply::Examined(reply)) => {
-            peer_requests::decode_fault_reply(&reply).ok_or(Answer::TooOld)
+            peer_requests::decode_fault_reply(&reply).ok_or(Answer::Silent)
         }
-        // An older version refuses unknown requests, and a starting node refuses all requests.
-        Ok(_) if query_serving(cluster, node).await.1.is_some() => Err(Answer::TooOld),
         Ok(_) | Err(_) => Err(Answer::Silent),
     }
 }

@@ -38,7 +38,6 @@ pub(super) async fn close(node: &Arc<Node>, id: u64) -> Result<(), Status> {
     let subject = format!("open file {id}");
     open_files::close(node, OpenId(id)).await.map_err(|error| match error {
         CloseOpenError::NotFound => refusal_status(CommandRefusal::NotFound, &subject),
-        CloseOpenError::OldVersion => refusal_status(CommandRefusal::OldVersion, &subject),
         CloseOpenError::NoIncarnation => refusal_status(CommandRefusal::NodeGone, &subject),
         CloseOpenError::OutcomeUnknown => submit_error_status(SubmitError::Unknown),
     })

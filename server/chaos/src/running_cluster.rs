@@ -283,7 +283,6 @@ fn ensure_faults_allowed(
                 remedy = ALLOW_FAULTS_HINT;
                 "its configuration does not allow faults"
             }
-            Answer::TooOld => "its program is too old for this: update it",
             Answer::Silent => "it does not answer",
         };
         let node = status.nodes.iter().find(|node| node.id == target.node);

@@ -14,7 +14,6 @@ use holdfast_cluster::command::{ClusterCommand, CoherenceResult, Command};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
 use holdfast_cluster::task;
-use holdfast_cluster::version;
 use holdfast_proto::types::{NodeId, VolumeId};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -165,7 +164,6 @@ impl VolumeKeeper {
     fn enforce(&self) {
         let state = self.node.cluster.state();
         let last_result = self.last_result.lock().clone();
-        // A success is unrecorded while a new cluster waits for its last founder.
         let has_permission = state.may_serve_volume(self.volume, self.own_id())
             || last_result == Some(CoherenceTestResult::Passed);
         let awaits_comparison = !self.is_storage_compared.load(Ordering::Relaxed)
@@ -191,31 +189,21 @@ impl VolumeKeeper {
 
     async fn keep_testing(&self) {
         let mut schedule = TestSchedule::new(self, &self.node.cluster.state());
-        // The partner of a success that the log could not record yet.
-        let mut unrecorded_partner = None;
         loop {
             let state = self.node.cluster.state();
-            let can_record = state.version() >= version::COHERENCE;
             schedule.update_from_state(self, &state);
             let is_reported = state.coherence_record(self.volume, self.own_id()).is_some();
             drop(state);
-            if can_record && !is_reported {
+            if !is_reported {
                 self.report_volume().await;
             } else if !self.is_storage_compared.load(Ordering::Relaxed) {
-                self.compare_storage(can_record).await;
+                self.compare_storage().await;
                 self.is_storage_compared.store(true, Ordering::Relaxed);
                 self.enforce();
-            } else if let Some(partner) = unrecorded_partner.filter(|_| can_record) {
-                if !self.record_late(partner).await {
-                    schedule.due_at = Some(Instant::now());
-                }
-                unrecorded_partner = None;
             } else if schedule.due_at.is_some_and(|due_at| due_at <= Instant::now())
                 && let Some((partner, result)) = self.test_and_confirm_reversal(&mut schedule).await
             {
-                let result = self.record(partner, result, can_record).await;
-                let is_unrecorded = result == CoherenceTestResult::Passed && !can_record;
-                unrecorded_partner = is_unrecorded.then_some(partner);
+                let result = self.record(partner, result).await;
                 schedule.due_at = next_test(&result);
                 self.store_result(partner, result);
             }
@@ -223,18 +211,13 @@ impl VolumeKeeper {
         }
     }
 
-    /// The live nodes on other hosts that serve the volume and support the test.
+    /// The live nodes on other hosts that serve the volume.
     fn partners(&self, state: &ClusterState) -> Vec<NodeId> {
         let Some(own) = state.node(self.own_id()) else { return Vec::new() };
-        let can_record = state.version() >= version::COHERENCE;
-        if !can_record && state.is_exempt_from_coherence(self.volume) {
-            // A rolling update is in progress.
-            return Vec::new();
-        }
         let is_partner = |(id, record): &(NodeId, &NodeRecord)| {
             record.status == NodeStatus::Live
                 && record.identity.boot_id != own.identity.boot_id
-                && (!can_record || state.coherence_record(self.volume, *id).is_some())
+                && state.coherence_record(self.volume, *id).is_some()
                 && state.may_serve_volume(self.volume, *id)
         };
         state.nodes().filter(is_partner).map(|(id, _)| id).collect()
@@ -262,14 +245,14 @@ impl VolumeKeeper {
     ///
     /// An incomplete comparison is repeated only while a partner serves. Otherwise nodes that restart together on a full volume,
     /// where no test can create its files, would all withhold it.
-    async fn compare_storage(&self, can_record: bool) {
+    async fn compare_storage(&self) {
         loop {
             for partner in self.reachable_partners(&self.node.cluster.state()) {
                 match self.compare_with(partner).await {
                     None => {}
                     Some(CoherenceTestResult::Passed | CoherenceTestResult::Failed(_)) => return,
                     Some(result) => {
-                        let result = self.record(partner, result, can_record).await;
+                        let result = self.record(partner, result).await;
                         let is_copy = result == CoherenceTestResult::OtherStorage;
                         self.store_result(partner, result);
                         if is_copy {
@@ -367,40 +350,22 @@ impl VolumeKeeper {
         }
     }
 
-    /// Writes a result to the log if that is possible and changes something. One that the log
+    /// Writes a result to the log if that changes something. One that the log
     /// refuses does not count.
-    async fn record(
-        &self,
-        partner: NodeId,
-        result: CoherenceTestResult,
-        can_record: bool,
-    ) -> CoherenceTestResult {
+    async fn record(&self, partner: NodeId, result: CoherenceTestResult) -> CoherenceTestResult {
         let passed = result == CoherenceTestResult::Passed;
         let state = self.node.cluster.state();
-        let has_other_storage = result == CoherenceTestResult::OtherStorage
-            && state.version() >= version::OTHER_STORAGE;
+        let has_other_storage = result == CoherenceTestResult::OtherStorage;
         let is_recorded = passed == self.is_recorded_as_passed(&state)
             && has_other_storage == state.has_other_storage(self.volume, self.own_id());
         drop(state);
-        if !can_record || matches!(result, CoherenceTestResult::Incomplete(_)) || is_recorded {
+        if matches!(result, CoherenceTestResult::Incomplete(_)) || is_recorded {
             return result;
         }
         match self.submit(Some(CoherenceResult { partner, passed, has_other_storage })).await {
             Ok(()) => result,
             Err(error) => CoherenceTestResult::Incomplete(error.to_string()),
         }
-    }
-
-    /// Records a success from before the log could do so. If that fails, the success is void.
-    async fn record_late(&self, partner: NodeId) -> bool {
-        // The partner reports its volume at the same moment as this node.
-        sleep(RETRY_INTERVAL).await;
-        let is_recorded = self.record(partner, CoherenceTestResult::Passed, true).await
-            == CoherenceTestResult::Passed;
-        if !is_recorded {
-            *self.last_result.lock() = None;
-        }
-        is_recorded
     }
 
     /// Keeps a result for [`VolumeKeeper::enforce`], and logs it if it is new.

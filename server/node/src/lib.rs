@@ -77,7 +77,6 @@ use crate::faults::NodeFaultInjector;
 use crate::gate::IoGate;
 use crate::gate::StoragePermit;
 use crate::lock_holders::ClusterLockHolders;
-use crate::logon::LocalReplayCache;
 use crate::metrics::NodeMetrics;
 use crate::offload_tokens::TokenBudget;
 use crate::opens::syncs::SyncTracker;
@@ -154,7 +153,6 @@ pub struct Node {
     problem_reporter: OnceLock<ProblemReporter>,
     faults: OnceLock<Arc<dyn NodeFaultInjector>>,
     kerberos: OnceLock<Arc<dyn KerberosVerifier>>,
-    local_replay_cache: LocalReplayCache,
     domain_passwords: OnceLock<Arc<dyn DomainPasswordVerifier>>,
 }
 
@@ -226,7 +224,6 @@ impl Node {
             problem_reporter: OnceLock::new(),
             faults: OnceLock::new(),
             kerberos: OnceLock::new(),
-            local_replay_cache: LocalReplayCache::default(),
             domain_passwords: OnceLock::new(),
         };
         volumes.into_values().for_each(|vfs| node.volumes.insert(node.new_volume(vfs)));

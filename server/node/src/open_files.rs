@@ -25,8 +25,6 @@ const CLOSE_ATTEMPTS_MAX: usize = 8;
 pub enum CloseOpenError {
     /// There is no open with this number.
     NotFound,
-    /// The client is disconnected, and closing such an open needs a newer version on every node.
-    OldVersion,
     /// The client is disconnected, and this node has no incarnation with which to close the open: it is an arbiter.
     NoIncarnation,
     /// The cluster has not replied: the open may or may not be closed.
@@ -105,9 +103,6 @@ pub async fn close(node: &Arc<Node>, id: OpenId) -> Result<(), CloseOpenError> {
                 node.cluster.read_index().await.map_err(|_| CloseOpenError::OutcomeUnknown)?;
             }
             None => match node.cluster.submit(Command::CloseDisconnected { open }).await {
-                Ok(Outcome::Refused(CommandRefusal::OldVersion)) => {
-                    return Err(CloseOpenError::OldVersion);
-                }
                 Ok(Outcome::Refused(CommandRefusal::NodeGone)) => {
                     return Err(CloseOpenError::NoIncarnation);
                 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use holdfast_cluster::command::SessionEndReason;
 use holdfast_cluster::peer::EXAMINE_BYTES_MAX;
-use holdfast_cluster::version::WINDOWS_SERVICES;
 use holdfast_node::Node;
 use holdfast_node::opens::end::end_session;
 use holdfast_proto::pb::doctor::{self as pb, reply, request};
@@ -20,9 +19,6 @@ pub(super) type ClusterSession = (NodeId, pb::SessionActivity);
 
 /// The sessions of all live nodes, in the order of their ids. Fails rather than leaving a node out.
 pub(super) async fn list(node: &Node) -> Result<Vec<ClusterSession>, NetStatus> {
-    if node.cluster.state().version() < WINDOWS_SERVICES {
-        return Err(NetStatus::NOT_SUPPORTED);
-    }
     let peers = peer_calls::live_peers(node).into_iter().map(|peer| list_peer(node, peer));
     let mut sessions = try_join_all(peers).await?.concat();
     let own = node.cluster.incarnation().node;

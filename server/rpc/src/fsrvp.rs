@@ -7,7 +7,6 @@ use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{
     ClusterState, ShadowCopy, ShadowCopySet, ShadowCopyStatus, ShareRecord,
 };
-use holdfast_cluster::version::{SHADOW_COPY_CLIENT_GUIDS, WINDOWS_SERVICES};
 use holdfast_host::audit::AuditKind;
 use holdfast_node::snapshots::{self, SnapshotFailure, shadow_copies};
 use holdfast_proto::rpc::fsrvp::{FsrvpStatus, MAPPING_LEVEL, Request, Response};
@@ -179,9 +178,7 @@ impl VssAgent<'_> {
     /// The protocol cannot say why a share is not supported, so the reason is logged.
     async fn check_support(&self, share: &ShareRecord, access: SnapshotAccess) -> MethodResult<()> {
         let name = &share.settings.name;
-        let reason = if self.state.version() < WINDOWS_SERVICES {
-            "update all nodes first".to_owned()
-        } else if self.state.snapshots().is_shadow_share(share.id) {
+        let reason = if self.state.snapshots().is_shadow_share(share.id) {
             "it is a shadow copy itself".to_owned()
         } else if ShadowCopy::exposed_name(name, Guid::ZERO).encode_utf16().count() > SHARE_NAME_MAX
         {
@@ -232,8 +229,7 @@ impl VssAgent<'_> {
 
     /// None for SMB 2.0.2, whose clients all send zeros.
     fn client_guid(&self) -> Option<Guid> {
-        Some(self.call.request.session.client_guid)
-            .filter(|guid| !guid.is_zero() && self.state.version() >= SHADOW_COPY_CLIENT_GUIDS)
+        Some(self.call.request.session.client_guid).filter(|guid| !guid.is_zero())
     }
 
     fn new_id(&self) -> Guid {
@@ -280,7 +276,6 @@ fn status_of(failure: SnapshotFailure) -> FsrvpStatus {
         }
         SnapshotFailure::Refused(CommandRefusal::Exists) => FsrvpStatus::OBJECT_ALREADY_EXISTS,
         SnapshotFailure::Refused(CommandRefusal::InvalidParameter) => FsrvpStatus::INVALID_ARGUMENT,
-        SnapshotFailure::Refused(CommandRefusal::OldVersion) => FsrvpStatus::NOT_SUPPORTED,
         SnapshotFailure::Refused(CommandRefusal::InsufficientResources) => {
             warn!("too many shadow copies, snapshots or shares: see `holdfast snapshot list-sets`");
             FsrvpStatus::OUT_OF_MEMORY

@@ -84,7 +84,7 @@ pub(super) async fn close(call: &PipeCall<'_>, id: u32) -> Result<(), NetStatus>
     call.request.pending.announce_wait();
     open_files::close(call.node, open).await.map_err(|error| match error {
         CloseOpenError::NotFound => NetStatus::FILE_ID_NOT_FOUND,
-        CloseOpenError::OldVersion | CloseOpenError::NoIncarnation => NetStatus::NOT_SUPPORTED,
+        CloseOpenError::NoIncarnation => NetStatus::NOT_SUPPORTED,
         CloseOpenError::OutcomeUnknown => NetStatus::TIMEOUT,
     })
 }

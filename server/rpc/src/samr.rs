@@ -3,7 +3,6 @@
 
 use holdfast_cluster::command::{ClusterCommand, Command, Credentials, KerberosKeys};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
-use holdfast_cluster::version::WINDOWS_SERVICES;
 use holdfast_host::audit::AuditKind;
 use holdfast_node::limits;
 use holdfast_proto::NtStatus;
@@ -85,9 +84,6 @@ async fn change_password(call: &PipeCall<'_>, change: &PasswordChange) -> Result
     // The password may just have been changed through another node.
     node.cluster.read_index().await.map_err(|_| NtStatus::IO_TIMEOUT)?;
     let state = node.cluster.state();
-    if state.version() < WINDOWS_SERVICES {
-        return Err(NtStatus::NOT_SUPPORTED);
-    }
     let own = state.user_by_name(&change.user).filter(|user| session.is_cluster_user(user.rid));
     let own = own.filter(|user| !user.settings.disabled).ok_or(NtStatus::ACCESS_DENIED)?;
     let user = own.settings.name.clone();

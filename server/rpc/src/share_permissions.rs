@@ -51,7 +51,6 @@ pub(super) async fn replace(
     });
     match call.node.cluster.submit(command).await {
         Ok(Outcome::Refused(CommandRefusal::NotFound)) => Err(NetStatus::NET_NAME_NOT_FOUND),
-        Ok(Outcome::Refused(CommandRefusal::OldVersion)) => Err(NetStatus::NOT_SUPPORTED),
         Ok(Outcome::Refused(CommandRefusal::InvalidParameter)) => Err(NetStatus::INVALID_PARAMETER),
         Ok(Outcome::Done) => {
             audit(&detail);

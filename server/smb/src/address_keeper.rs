@@ -18,7 +18,6 @@ use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{AddressDestination, ClusterState};
 use holdfast_cluster::task;
-use holdfast_cluster::version::QUIET_FAILOVER;
 use holdfast_host::addresses::{ADDRESS_LIFETIME, FloatingAddressPort};
 use holdfast_node::Node;
 use holdfast_node::planned_stop::StopScope;
@@ -390,7 +389,6 @@ impl AddressKeeper {
                 port: Arc::clone(&self.port),
                 tcp_port: self.floating_tcp_port(address),
                 paths: connections.iter().filter_map(|connection| connection.path).collect(),
-                are_in_log: state.version() >= QUIET_FAILOVER,
             };
             task::spawn(moved.tickle_once_served(self.tickle_tasks.subscribe()));
         }

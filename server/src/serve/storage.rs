@@ -18,7 +18,6 @@ use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::ports::{RandomSource, StorageCheck};
 use holdfast_cluster::signal::OnceSignal;
-use holdfast_cluster::version::VOLUME_IDS;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{VolumeRecognition, VolumeRecords};
 use holdfast_host::random::HostRandom;
@@ -37,9 +36,6 @@ const VOLUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The id file of a verified volume is read again in one of this many checks.
 const CHECKS_PER_READ: u32 = 10;
-/// How long a node with a new volume waits for the version of the state machine that records volume
-/// ids, if all members support it.
-const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node waits for another node to create a volume's id file.
 const PEER_ID_FILE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -198,19 +194,6 @@ impl VolumeManager {
         cluster: &dyn Cluster,
     ) -> Result<VolumeMap, VolumeError> {
         self.ensure_none_moves(cluster)?;
-        let is_new = |id: &VolumeId| !self.opened.lock().contains_key(id);
-        if self.config.volumes.keys().any(is_new)
-            && !records_volume_ids(cluster)
-            && all_support_volume_ids(cluster)
-        {
-            let upgraded = async {
-                while !records_volume_ids(cluster) {
-                    sleep(STATE_POLL_INTERVAL).await;
-                }
-            };
-            // If the upgrade does not happen in time, the id file is created later.
-            let _ = timeout(VERSION_UPGRADE_TIMEOUT, upgraded).await;
-        }
         for id in self.config.volumes.keys() {
             match self.verify_volume(cluster, *id).await {
                 // The volume is served without an id file, which `watch` creates later.
@@ -299,14 +282,13 @@ impl VolumeManager {
     }
 
     /// Compares a volume's id file with the id in the replicated state, and creates the file if
-    /// neither exists. Does nothing until the cluster records volume ids.
+    /// neither exists.
     async fn verify_volume(
         self: &Arc<Self>,
         cluster: &dyn Cluster,
         id: VolumeId,
     ) -> Result<(), VolumeError> {
-        let Some(path) = self.config.volumes.get(&id).filter(|_| records_volume_ids(cluster))
-        else {
+        let Some(path) = self.config.volumes.get(&id) else {
             return Ok(());
         };
         let records = self.records(id, path);
@@ -528,20 +510,6 @@ pub(super) async fn record_volume_id(
             other => bail!("the cluster did not record the volume's id: {other:?}"),
         }
     }
-}
-
-fn records_volume_ids(cluster: &dyn Cluster) -> bool {
-    cluster.state().version() >= VOLUME_IDS
-}
-
-/// True if every member has joined with a program that supports volume ids. The leader then
-/// upgrades the state machine.
-fn all_support_volume_ids(cluster: &dyn Cluster) -> bool {
-    let state = cluster.state();
-    cluster.members().iter().all(|member| {
-        let known = state.node(member.node).map(|record| record.identity.supported_version());
-        member.is_arbiter || known >= Some(VOLUME_IDS)
-    })
 }
 
 pub(super) fn random_id() -> Guid {

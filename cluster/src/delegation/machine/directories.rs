@@ -11,7 +11,6 @@ use super::footprint::{CommandFootprint, FootprintName, NameSource};
 use super::{DelegatedMachine, TreePolicy};
 use crate::command::{Command, FileLocation};
 use crate::state::{Delegation, DelegationScope, is_beneath, limits};
-use crate::version::WIDE_DELEGATION;
 
 /// A delegation that no client of this node has used for this long is returned.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(2);
@@ -109,11 +108,6 @@ impl DirectoryUsage {
 impl DelegatedMachine {
     pub(super) fn own_delegations(&self) -> impl Iterator<Item = (FileKey, &Delegation)> {
         self.replicated.delegations().filter(|(_, it)| it.holder == self.incarnation)
-    }
-
-    /// True once delegations cover directories, trees and the names on continuously available shares.
-    pub(super) fn is_wide(&self) -> bool {
-        self.replicated.version() >= WIDE_DELEGATION
     }
 
     /// The exclusive delegation of a directory, if this node holds it and has not begun to return it.
@@ -266,9 +260,6 @@ impl DelegatedMachine {
         let (directories, trees) = self.delegated.used_parts_of_tree(top)?;
         let mut marked = Vec::from_iter(directories.iter().chain(&trees).map(|it| it.dir));
         let command = Command::NarrowDelegation { top, directories, trees };
-        if !command.is_supported_in(self.replicated.version()) {
-            return None;
-        }
         marked.retain(|dir| self.start_returning(*dir));
         Some((command, marked))
     }
@@ -300,7 +291,7 @@ impl DelegatedMachine {
 
     /// True if [`crate::command::Command::ReturnDelegations`] can return the delegation, together with others.
     pub fn may_return_in_batch(&self, dir: FileKey) -> bool {
-        self.is_wide() && self.files_to_record_for_return(dir).is_some_and(|files| files.is_empty())
+        self.files_to_record_for_return(dir).is_some_and(|files| files.is_empty())
     }
 
     /// Completes the return of a delegation. If it is still in use here, it was recalled, so the next request backs off.

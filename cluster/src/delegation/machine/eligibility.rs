@@ -63,7 +63,6 @@ impl DelegatedMachine {
     }
 
     fn check_directory_open(&self, terms: &OpenTerms, dir: FileKey) -> Eligibility {
-        require!(self.is_wide(), OldVersion);
         require!(!terms.durability.survives_node(), PersistentOpen);
         self.check_open(terms)?;
         require!(!self.may_have_entries_in_log(dir), StateInLog);
@@ -91,16 +90,15 @@ impl DelegatedMachine {
     }
 
     fn check_rename(&self, open: OpenId, to: &FileLocation) -> Eligibility {
-        let (_, file, open) = self.delegated.open_with_file(open).ok_or(LogReason::StateInLog)?;
+        let (_, file, _) = self.delegated.open_with_file(open).ok_or(LogReason::StateInLog)?;
         require!(!file.is_directory(), CommandKind);
         require!(self.is_delegated_here(to), NotDelegated);
-        self.check_name_change(open.share)
+        Ok(())
     }
 
     /// Whether this node's delegations cover the creation of a file with these terms.
     pub fn check_creation(&self, terms: &OpenTerms, location: &FileLocation) -> Eligibility {
-        self.check_storage_step(terms, location)?;
-        self.check_name_change(terms.share)
+        self.check_storage_step(terms, location)
     }
 
     /// Whether a CREATE may create or overwrite its file without the log.
@@ -113,13 +111,6 @@ impl DelegatedMachine {
             Deletion
         );
         require!(self.is_delegated_here(location), NotDelegated);
-        Ok(())
-    }
-
-    /// Whether names on this share may change without the log. On a continuously available one, other nodes must make them
-    /// stable if this node fails before its sync. Before version 23, they only do that for the steps in the log.
-    fn check_name_change(&self, share: ShareId) -> Eligibility {
-        require!(self.is_wide() || !self.is_continuously_available(share), OldVersion);
         Ok(())
     }
 

@@ -25,7 +25,7 @@ pub enum LogReason {
     SharedState,
     /// The node has as many delegated opens as it may, or has used up their ids.
     Limit,
-    /// A member's program is too old.
+    /// A member's program is too old. No command has this reason at present, but the metrics keep its label.
     OldVersion,
 }
 

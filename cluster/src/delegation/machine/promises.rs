@@ -37,8 +37,7 @@ impl DelegatedMachine {
     pub(super) fn may_delete_on(&self, share: ShareId) -> bool {
         self.replicated.share(share).is_none_or(|record| {
             let settings = &record.settings;
-            !settings.continuously_available
-                || self.is_wide() && settings.policy.recycle_days.is_none()
+            !settings.continuously_available || settings.policy.recycle_days.is_none()
         })
     }
 
@@ -66,7 +65,7 @@ impl DelegatedMachine {
             (_, Some(_)) => PromiseChange::Impossible,
             (Some(_), None) if is_promised => PromiseChange::Keep,
             (Some(file), None) => {
-                let promise = file.to_promised_deletion().filter(|_| has_room && self.is_wide());
+                let promise = file.to_promised_deletion().filter(|_| has_room);
                 promise.map_or(PromiseChange::Impossible, PromiseChange::Make)
             }
             (None, None) => PromiseChange::Withdraw,

@@ -2,7 +2,7 @@
 //!
 //! A CREATE waits for a delegation that is likely to serve many: of a volume that no other node uses, of a tree that is being
 //! created and of each directory in it, of the directories that a walk reaches next, and of a directory that was used just before.
-//! Other requests follow their CREATE: those for shared delegations, for transient opens and deletions, and all before version 23.
+//! Other requests follow their CREATE: those for shared delegations, and for transient opens and deletions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,7 +15,6 @@ use super::{DelegatedMachine, TreePolicy};
 use crate::command::{Command, FileLocation, LocatedDirectory, OpenTerms};
 use crate::outcome::Outcome;
 use crate::state::{DelegationScope, is_beneath, is_read_only, limits};
-use crate::version::SHARED_DELEGATION;
 
 /// Minimum interval between two requests or checks for directories that were used twice.
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -115,7 +114,7 @@ impl DelegatedMachine {
     pub fn request_before(&mut self, create: CreateTarget<'_>, now: Duration) -> bool {
         let of_name = self.delegation_of_name(create.location);
         let is_in_volume = of_name.is_some_and(|(_, delegation)| delegation.is_whole_volume());
-        if is_in_volume || !self.is_wide() || !self.may_bypass_log(create) {
+        if is_in_volume || !self.may_bypass_log(create) {
             return false;
         }
         let lacks_name = create.needs_name() && of_name.is_none();
@@ -218,7 +217,7 @@ impl DelegatedMachine {
         let is_in_volume = self
             .delegation_of_directory(listed.dir, &listed.location)
             .is_some_and(|(_, delegation)| delegation.is_whole_volume());
-        if is_in_volume || !self.is_wide() {
+        if is_in_volume {
             return;
         }
         let located = subdirectories
@@ -311,9 +310,7 @@ impl DelegatedMachine {
         let deletes = create.terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
         let is_useful = match command {
             Command::BeginCreate { directory: true, .. } => false,
-            Command::OpenFile { directory: true, .. } => {
-                self.is_wide() && self.may_bypass_log(create)
-            }
+            Command::OpenFile { directory: true, .. } => self.may_bypass_log(create),
             _ => self.may_bypass_log(create) || deletes && !create.location.is_stream(),
         };
         if !is_useful {
@@ -323,7 +320,6 @@ impl DelegatedMachine {
         let is_due = self.directory_usage.record_use(needed.dir, now)
             && now >= self.requests.last_request_at + REQUEST_INTERVAL_MIN
             && self.requests.queue.is_empty()
-            && self.replicated.delegates_by_directory()
             && self.replicated.delegation(needed.dir).is_none();
         if !is_due {
             return;
@@ -333,7 +329,6 @@ impl DelegatedMachine {
         let LocatedDirectory { dir, location } = needed;
         let may_share = matches!(command, Command::OpenFile { directory: false, .. })
             && !deletes
-            && self.replicated.version() >= SHARED_DELEGATION
             && !self.directory_usage.is_sharing_paused(now)
             && !self.is_barred(dir, &location)
             && !self.requests.is_pending(dir);

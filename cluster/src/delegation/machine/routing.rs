@@ -303,9 +303,7 @@ impl DelegatedMachine {
         };
         let directory = open.directory.then_some(open.file);
         let holds_directory = || {
-            self.is_wide()
-                && directory
-                    .is_some_and(|dir| self.delegation_of_directory(dir, open.location).is_some())
+            directory.is_some_and(|dir| self.delegation_of_directory(dir, open.location).is_some())
         };
         let is_delegated = !open.terms.has_hard_links
             && (self.is_delegated_here(open.location) || holds_directory() || is_claimed());

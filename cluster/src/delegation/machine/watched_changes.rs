@@ -31,7 +31,7 @@ impl DelegatedMachine {
         let step = self.delegated_step_ended_by(command)?;
         let mut watches = self.watches_of_step(step);
         watches.retain(|watch| !self.has_all_earlier_changes(watch, notified_index));
-        if watches.is_empty() || !self.replicated.forwards_changes() {
+        if watches.is_empty() {
             return None;
         }
         let entry = self.next_entry(command.clone());
@@ -74,6 +74,6 @@ impl DelegatedMachine {
     /// True if a client of another node watches a tree that contains `change`.
     pub fn is_watched_by_others(&self, change: &DirectoryChange) -> bool {
         let mut watches = self.replicated.tree_watches(change.enclosing_directories());
-        self.replicated.forwards_changes() && watches.any(|watch| watch.server != self.incarnation)
+        watches.any(|watch| watch.server != self.incarnation)
     }
 }

@@ -67,7 +67,7 @@ impl CommandSubmitter {
         };
         let location = intent.location.clone();
         let fits = location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES;
-        if !fits || !state.forwards_changes() {
+        if !fits {
             return Ok(false);
         }
         drop(state);

@@ -52,7 +52,7 @@ async fn ask(joined: &JoinedNode, member: NodeId, request: request::Kind) -> pb:
             Some(reply::Kind::Failed(reason)) => (Outcome::Failed, reason),
             _ => (Outcome::Unknown, "its reply is of the wrong kind".to_owned()),
         },
-        Ok(_) => (Outcome::Unsupported, String::new()),
+        Ok(_) => (Outcome::Unknown, "it is still starting".to_owned()),
         Err(reason) => (Outcome::Unknown, reason),
     };
     pb::DrillStepReply { outcome: outcome.into(), why }

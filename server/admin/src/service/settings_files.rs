@@ -19,26 +19,23 @@ use crate::{addresses, built_in_names, pb, volumes};
 
 /// Bytes of the problems in a reply: more than a line for each user that a cluster can hold.
 const REPLY_PROBLEM_BYTES: usize = 16 << 20;
-/// Bytes of the problems in a gRPC status. A status travels percent-encoded in HTTP/2 trailers of
-/// at most 16 KiB.
-const STATUS_PROBLEM_BYTES: usize = 4 << 10;
 
 impl AdminService {
     pub(super) async fn import(
         &self,
         request: pb::ImportSettingsRequest,
     ) -> Result<pb::ImportSettingsReply, Status> {
-        let pb::ImportSettingsRequest { text, replace, carry_out, list_problems } = request;
+        let pb::ImportSettingsRequest { text, replace, carry_out, .. } = request;
         let file = match run_blocking(move || SettingsFile::parse(&text)).await? {
             Ok(file) => file,
             Err(problems) => {
-                return report_problems(problems, list_problems, Status::invalid_argument);
+                return Ok(report_problems(problems));
             }
         };
         self.catch_up().await?;
         let (plan, problems) = self.plan(file, PlanMode::Import { replace }).await?;
         if !problems.is_empty() {
-            return report_problems(problems, list_problems, Status::failed_precondition);
+            return Ok(report_problems(problems));
         }
         if carry_out {
             let auditor = &self.auditor().await;
@@ -65,13 +62,13 @@ impl AdminService {
         let pb::ApplySettingsRequest { text, delete, confirmed } = request;
         let file = match run_blocking(move || SettingsFile::parse_for_apply(&text, delete)).await? {
             Ok(file) => file,
-            Err(problems) => return report_problems(problems, true, Status::invalid_argument),
+            Err(problems) => return Ok(report_problems(problems)),
         };
         self.catch_up().await?;
         let foreign_names = self.resolve_foreign_names(&file).await?;
         let (plan, problems) = self.plan(file, PlanMode::Apply { delete, foreign_names }).await?;
         if !problems.is_empty() {
-            return report_problems(problems, true, Status::failed_precondition);
+            return Ok(report_problems(problems));
         }
         let commands: Vec<ClusterCommand> = plan.commands().cloned().collect();
         let parts = transaction::split(&commands, plan.next_rid)?;
@@ -209,18 +206,9 @@ fn uses_timed_fencing(command: &ClusterCommand) -> bool {
     }
 }
 
-/// Reports problems in the reply. Older clients would mistake that for success, so they get an
-/// error status.
-fn report_problems(
-    problems: SettingsProblems,
-    client_reads_list: bool,
-    status: fn(String) -> Status,
-) -> Result<pb::ImportSettingsReply, Status> {
-    if !client_reads_list {
-        return Err(status(problems.into_lines(STATUS_PROBLEM_BYTES).join("\n")));
-    }
+fn report_problems(problems: SettingsProblems) -> pb::ImportSettingsReply {
     let problems = problems.into_lines(REPLY_PROBLEM_BYTES);
-    Ok(pb::ImportSettingsReply { steps: Vec::new(), problems })
+    pb::ImportSettingsReply { steps: Vec::new(), problems }
 }
 
 /// Runs CPU-heavy work on a large file outside the threads that serve requests.

@@ -56,7 +56,7 @@ impl AdminService {
         request: pb::PutShareRequest,
     ) -> Result<Response<pb::Done>, Status> {
         let share = request.share.ok_or_else(|| Status::invalid_argument("no share is named"))?;
-        // Programs of earlier releases send no policy, and must not lift its restrictions.
+        // A request without a policy must not lift the restrictions of the present one.
         let keeps_policy = share.policy.is_none();
         let mut settings = self.validate_share(share)?;
         let subject = format!("share \"{}\"", settings.name);

@@ -29,21 +29,20 @@ pub struct FenceTest {
 }
 
 impl FenceTest {
-    /// Has `node` write for `duration` in `directory`, which is that of `share`. None if its program is too old for that.
+    /// Has `node` write for `duration` in `directory`, which is that of `share`.
     pub async fn start(
         admin: &mut AdminClient,
         node: u64,
         share: &str,
         directory: &Path,
         duration: Duration,
-    ) -> anyhow::Result<Option<FenceTest>> {
+    ) -> anyhow::Result<FenceTest> {
         let expires_at = Instant::now() + duration.min(CANARY_DURATION_MAX);
         let request =
             pb::StartCanaryRequest { node, share: share.to_owned(), seconds: duration.as_secs() };
         let reply = admin.start_canary(request).await?;
         match reply.outcome() {
             Outcome::Done => {}
-            Outcome::Unsupported => return Ok(None),
             Outcome::Failed | Outcome::Unknown => {
                 bail!("node {node} cannot begin the test of the fence: {}", printable(&reply.why))
             }
@@ -55,7 +54,7 @@ impl FenceTest {
                 test.file.display()
             );
         }
-        Ok(Some(test))
+        Ok(test)
     }
 
     /// Fails if the node still writes. Must be called as soon as the cluster has the proof.

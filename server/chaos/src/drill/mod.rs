@@ -204,10 +204,8 @@ impl Drill {
             Some(directory) => {
                 let share = &self.cluster.injector().login.share;
                 let duration = self.time_limit.saturating_add(2 * PREPARATION_TIMEOUT);
-                match FenceTest::start(&mut self.admin, node, share, directory, duration).await? {
-                    Some(test) => return Ok(Some(test)),
-                    None => format!("node {node} runs an older version"),
-                }
+                let test = FenceTest::start(&mut self.admin, node, share, directory, duration);
+                return test.await.map(Some);
             }
         };
         println!("Not tested: whether the fence stops a node that keeps writing, because {reason}");

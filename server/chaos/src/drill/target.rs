@@ -63,12 +63,6 @@ pub fn choose(status: &pb::StatusReply, requested: Option<u64>) -> anyhow::Resul
 /// Fails if a voter does not reply, because the fence could then end the quorum.
 fn ensure_voters_reply(status: &pb::StatusReply) -> anyhow::Result<()> {
     for voter in status.nodes.iter().filter(|node| node.is_voter()) {
-        if voter.contact.is_none() {
-            bail!(
-                "node {} still runs an older version than this command: restart it first",
-                status.node
-            );
-        }
         if let Some(problem) = voter.contact_problem(HostClock.wall()) {
             bail!(
                 "{}node {} does not respond at {}, so the drill could stop the cluster: {problem}. Start it first",

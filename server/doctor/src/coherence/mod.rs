@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use holdfast_cluster::state::NodeStatus;
 use holdfast_cluster::task;
-use holdfast_cluster::version;
 use holdfast_proto::pb::doctor::MountReport;
 use holdfast_proto::pb::doctor::seen::Kind;
 use holdfast_proto::types::{NodeId, VolumeId};
@@ -86,7 +85,7 @@ pub enum ExaminationScope {
 struct ExaminationPlan<'a> {
     run: u64,
     scope: ExaminationScope,
-    properties: Vec<CoherenceProperty>,
+    properties: &'static [CoherenceProperty],
     /// Receives what is examined next.
     progress: &'a (dyn Fn(String) + Sync),
 }
@@ -144,11 +143,9 @@ pub async fn examine(
             // If there is no other node, both sides are on this one.
             let partners =
                 if others.is_empty() { vec![(own_id, 1)] } else { on_side_zero(&others) };
+            let properties: &[_] = if examines_properties { &CoherenceProperty::ALL } else { &[] };
+            let plan = ExaminationPlan { run, scope, properties, progress: &progress };
             for (partner, side) in partners {
-                let mut properties =
-                    CoherenceProperty::supported_by(supported_version(node, partner));
-                properties.retain(|_| examines_properties);
-                let plan = ExaminationPlan { run, scope, properties, progress: &progress };
                 examine_with_partner(&mut report, &plan, &own, &executor(partner, side)).await;
             }
         }
@@ -162,15 +159,6 @@ pub async fn examine(
     Ok(report)
 }
 
-/// The newest version of the state machine that a node supports, which also determines the steps
-/// that it can execute.
-fn supported_version(node: &Node, other: NodeId) -> u32 {
-    node.cluster
-        .state()
-        .node(other)
-        .map_or(version::FIRST, |record| record.identity.supported_version())
-}
-
 /// The nodes whose mounts have to be inspected: none if all share a host, and so its caches.
 fn nodes_with_separate_mounts(node: &Node, own_id: NodeId, others: &[NodeId]) -> Vec<NodeId> {
     let state = node.cluster.state();
@@ -178,8 +166,7 @@ fn nodes_with_separate_mounts(node: &Node, own_id: NodeId, others: &[NodeId]) ->
     if others.iter().all(|other| host(*other) == host(own_id)) {
         return Vec::new();
     }
-    let all = others.iter().copied().chain([own_id]);
-    all.filter(|id| supported_version(node, *id) >= version::COHERENCE).collect()
+    others.iter().copied().chain([own_id]).collect()
 }
 
 async fn inspect_mount(examination: &mut CoherenceReport, executor: &NodeStepExecutor<'_>) {

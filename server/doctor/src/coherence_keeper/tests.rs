@@ -1,4 +1,4 @@
-//! Node 1 runs the task. Node 2, on another host, has passed or is older, and so serves the volume.
+//! Node 1 runs the task. Node 2, on another host, has passed, and so serves the volume.
 
 use std::collections::BTreeMap;
 

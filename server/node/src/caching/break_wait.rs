@@ -8,8 +8,8 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_cluster::command::{Command, NodeIncarnation};
 use holdfast_cluster::outcome::{BrokenLease, Outcome};
+use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, LeaseId};
-use holdfast_cluster::{sometimes, version};
 use holdfast_proto::types::FileKey;
 
 use crate::Node;
@@ -79,7 +79,7 @@ fn listing_directory(state: &ClusterState, open: &LocalOpen) -> Option<FileKey> 
 async fn break_without_open(node: &Node, dir: FileKey) -> Result<(), RequestFailure> {
     let state = node.cluster.state();
     let has_leases = state.file(dir).is_some_and(|dir| dir.leases().next().is_some());
-    if has_leases && state.version() >= version::HOST_ACCESS {
+    if has_leases {
         node.cluster.submit(Command::BreakDirectoryLeases { dir }).await?;
     }
     Ok(())

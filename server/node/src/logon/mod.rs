@@ -15,7 +15,6 @@ use holdfast_auth::{
 use holdfast_cluster::state::{ClusterState, UserRecord};
 use holdfast_proto::auth::ntlmv2::{LogonRefusal, NtHash};
 use holdfast_proto::types::FileTime;
-pub use replay::LocalReplayCache;
 pub use ticket::authenticate_ticket;
 
 use crate::Node;

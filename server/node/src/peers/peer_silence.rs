@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use holdfast_cluster::command::NodeIncarnation;
-use holdfast_cluster::version;
 use tracing::warn;
 
 use crate::Node;
@@ -84,19 +83,7 @@ impl PeerSilenceTracker {
 
     /// False if the silence may have a cause that a fence does not remove.
     fn is_peer_at_fault(&self, node: &Node, now: Duration) -> bool {
-        if self.peer == node.cluster.incarnation() || !node.cluster.node_lease().is_valid_at(now) {
-            return false;
-        }
-        let state = node.cluster.state();
-        let peer_version =
-            state.node(self.peer.node).map(|record| record.identity.supported_version());
-        if peer_version >= Some(version::VOLUME_HEALTH) {
-            return true;
-        }
-        // An older version is silent while it waits for its storage, which may be slow for all
-        // nodes.
-        node.storage_health.request_probe();
-        !node.storage_health.is_slow(now)
+        self.peer != node.cluster.incarnation() && node.cluster.node_lease().is_valid_at(now)
     }
 }
 

@@ -122,11 +122,7 @@ async fn close_opens(
     for open in opens {
         match open_files::close(node, open).await {
             Ok(()) | Err(CloseOpenError::NotFound) => {}
-            Err(
-                CloseOpenError::OldVersion
-                | CloseOpenError::NoIncarnation
-                | CloseOpenError::OutcomeUnknown,
-            ) => {
+            Err(CloseOpenError::NoIncarnation | CloseOpenError::OutcomeUnknown) => {
                 return Err(SubmitError::Unknown.into());
             }
         }

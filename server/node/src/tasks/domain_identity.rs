@@ -7,7 +7,6 @@ use std::time::Duration;
 use holdfast_auth::LdapDirectory;
 use holdfast_cluster::command::{ClusterCommand, Command, MachineAccountUpdate};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::version;
 use tracing::warn;
 
 use crate::Node;
@@ -27,8 +26,7 @@ pub async fn run(node: Arc<Node>, directory: Arc<LdapDirectory>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let state = node.cluster.state();
-        let domain = state.domain().filter(|_| state.version() >= version::WINDOWS_SERVICES);
-        let Some(domain) = domain else { continue };
+        let Some(domain) = state.domain() else { continue };
         if keytab.as_ref() != Some(&domain.keytab) {
             keytab = Some(domain.keytab.clone());
             backoff = RETRY_MIN;

@@ -80,11 +80,6 @@ impl Default for SingleNodeCluster {
 impl SingleNodeCluster {
     /// Creates a cluster that its node has joined.
     pub fn new() -> SingleNodeCluster {
-        SingleNodeCluster::at_version(version::NEWEST)
-    }
-
-    /// Like [`SingleNodeCluster::new`], during an update: no newer version than this one has begun.
-    pub fn at_version(active_version: u32) -> SingleNodeCluster {
         let node = NodeId(1);
         let mut log = TestLog::default();
         let submit = SubmitId { node, incarnation: Incarnation(0), sequence: 1 };
@@ -136,7 +131,7 @@ impl SingleNodeCluster {
             peers: Mutex::default(),
         };
         cluster
-            .apply(Command::Cluster(ClusterCommand::ActivateVersion { version: active_version }));
+            .apply(Command::Cluster(ClusterCommand::ActivateVersion { version: version::NEWEST }));
         cluster
     }
 

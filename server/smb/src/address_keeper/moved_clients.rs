@@ -34,8 +34,6 @@ pub struct MovedClients {
     /// Where nodes listen. The port of a client's path may be that of QUIC.
     pub tcp_port: Option<u16>,
     pub paths: Vec<ClientPath>,
-    /// The log tells the next holder about the first connection of each session.
-    pub are_in_log: bool,
 }
 
 impl MovedClients {
@@ -49,7 +47,8 @@ impl MovedClients {
             }
         };
         // After a tickle ACK that comes too early, a client ignores the next one for half a second.
-        if timeout(NEXT_HOLDER_TIMEOUT, served).await.is_err() && self.are_in_log {
+        if timeout(NEXT_HOLDER_TIMEOUT, served).await.is_err() {
+            // The log tells the next holder about the first connection of each session.
             return;
         }
         tickle(&*self.port, &self.paths).await;

@@ -248,12 +248,7 @@ async fn clients_of_a_moved_address_are_told_when_somebody_answers_there() {
     let at = next_holder.local_addr().unwrap();
     let client = ClientPath { address: at.ip(), port: 443, client: address(), client_port: 9 };
     let port = Arc::<MockInterface>::default();
-    let moved = MovedClients {
-        port: port.clone(),
-        tcp_port: Some(at.port()),
-        paths: vec![client],
-        are_in_log: true,
-    };
+    let moved = MovedClients { port: port.clone(), tcp_port: Some(at.port()), paths: vec![client] };
     let telling = tokio::spawn(moved.tickle_once_served(watch::channel(()).1));
     sleep(Duration::from_millis(20)).await;
     assert!(port.0.lock().calls.is_empty(), "nobody answers yet");

@@ -83,9 +83,8 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
     let is_new = state
         .open_by_ref(open.open_ref)
         .is_some_and(|found| !found.watches_tree || !ctx.node.watches.is_watching(open));
-    let is_supported = command.is_supported_in(state.version());
     drop(state);
-    if !is_new || !is_supported {
+    if !is_new {
         return Ok(());
     }
     ctx.node.cluster.submit(command.clone()).await?;

@@ -8,7 +8,6 @@ use holdfast_cluster::command::{Command, NameVersion, SubmitId};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
-use holdfast_cluster::version::GUARDS;
 use holdfast_node::request::submit::submit_until_decided;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::{Node, locations};
@@ -20,8 +19,6 @@ use super::create::links;
 const FAILURES_BEFORE_RESERVATION: usize = 2;
 /// Attempts that may fail on the storage. A reservation does not stop a program on the host from changing a name.
 const STORAGE_FAILURES_MAX: usize = 16;
-/// Before version 23 nothing can be reserved. Attempts after this many are not validated, and notice a change on the storage.
-const LEGACY_VALIDATED_LOOKUPS: usize = 8;
 
 /// Why a request has to look its path up again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,19 +44,12 @@ impl<'a> LookupAttempts<'a> {
 
     /// Precedes each lookup of `path`, and returns what the command says about that lookup. An empty path is not reserved.
     pub async fn begin(&mut self, path: &[String]) -> Result<Option<NameVersion>, RequestFailure> {
-        let cluster = &self.ctx.node.cluster;
-        if self.failures >= FAILURES_BEFORE_RESERVATION {
-            if cluster.state().version() < GUARDS {
-                return Ok(cluster
-                    .state()
-                    .name_version()
-                    .filter(|_| self.failures < LEGACY_VALIDATED_LOOKUPS));
-            }
-            if let Some(version) = Box::pin(self.reserve(path)).await? {
-                return Ok(Some(version));
-            }
+        if self.failures >= FAILURES_BEFORE_RESERVATION
+            && let Some(version) = Box::pin(self.reserve(path)).await?
+        {
+            return Ok(Some(version));
         }
-        Ok(cluster.state().name_version())
+        Ok(self.ctx.node.cluster.state().name_version())
     }
 
     /// Ends the reservation of this attempt, unless its command has taken its place.

@@ -5,7 +5,6 @@
 mod reauthentication;
 mod replay;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,7 +16,6 @@ use holdfast_auth::{
 };
 use holdfast_cluster::command::{ClusterCommand, Command, DomainSettings, NtlmRule, UserSettings};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::version;
 use holdfast_node::Node;
 use holdfast_node::limits;
 use holdfast_node::ports::{Clock, Cluster};

@@ -3,8 +3,7 @@
 //! On a cluster file system, a directory in which several hosts create names is locked at the metadata server for each
 //! of them, and no host may cache it.
 //!
-//! Older releases stage in the staging directory itself, and look for a lost node's objects only there. Objects are
-//! therefore searched in both places, and what an older release has overlooked is removed when a volume is opened.
+//! Older releases have staged in the staging directory itself, so objects are searched in both places.
 
 mod journal_flush;
 mod renewal;

@@ -517,7 +517,7 @@ async fn nothing_is_left_of_a_large_stream() {
 }
 
 #[tokio::test]
-async fn either_lock_of_another_node_marks_a_directory_as_in_use() {
+async fn the_lock_of_another_node_marks_a_directory_as_in_use() {
     let scratch = ScratchDirectory::new();
     let mut volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
     Arc::get_mut(&mut volume.state).unwrap().pool.lock_timeout = Duration::from_millis(100);
@@ -527,16 +527,13 @@ async fn either_lock_of_another_node_marks_a_directory_as_in_use() {
     let own_files = std::fs::read_dir(scratch.path().join(".holdfast")).unwrap().flatten();
     let mut locks = own_files.filter(|file| file.file_name().to_string_lossy().contains("lock"));
     let lock_file = locks.next().expect("a lock file").path();
-    // Nodes of older versions lock the directory alone.
-    for (path, name) in [(lock_file, ":b"), (scratch.path().join("d"), ":c")] {
-        let other = std::fs::File::open(path).unwrap();
-        flock(&other, FlockOperation::LockExclusive).unwrap();
-        let created = fixture.vfs.create_stream(ISSUER, &directory, name, None).await;
-        assert_eq!(created, Err(VfsError::Locked), "{name}");
-        // A child process that another test starts just now has a copy of the descriptor.
-        flock(&other, FlockOperation::Unlock).unwrap();
-        assert!(fixture.vfs.create_stream(ISSUER, &directory, name, None).await.is_ok(), "{name}");
-    }
+    let other = std::fs::File::open(lock_file).unwrap();
+    flock(&other, FlockOperation::LockExclusive).unwrap();
+    let created = fixture.vfs.create_stream(ISSUER, &directory, ":b", None).await;
+    assert_eq!(created, Err(VfsError::Locked));
+    // A child process that another test starts just now has a copy of the descriptor.
+    flock(&other, FlockOperation::Unlock).unwrap();
+    assert!(fixture.vfs.create_stream(ISSUER, &directory, ":b", None).await.is_ok());
 }
 
 #[tokio::test]

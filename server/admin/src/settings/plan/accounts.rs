@@ -42,12 +42,11 @@ impl PlanBuilder<'_> {
 
     fn plan_user(&mut self, item: PlanItem, user: &UserSection) {
         let existing = self.before.user_by_name(&user.name);
-        let Some(settings) =
+        let Some(mut settings) =
             self.check(&item, "groups", user.settings(existing.map(|user| &user.settings)))
         else {
             return;
         };
-        let mut settings = settings.for_version(self.before.version());
         if settings.sid.is_none() && !settings.groups.is_empty() {
             // The log accepts groups only for a user whose SID is set.
             let rid = existing.map_or(self.dry_run.state.next_rid(), |user| user.rid);

@@ -26,9 +26,6 @@ use holdfast_proto::pb::doctor::seen::Kind;
 
 use super::executor::{StepError, TestSide, VisibilityDelay};
 
-/// State machine version from which on all nodes support the steps about locks.
-const LOCKS_SINCE: u32 = holdfast_cluster::version::RELEASE_0_2;
-
 /// A property that the server relies on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum CoherenceProperty {
@@ -74,14 +71,6 @@ impl CoherenceProperty {
         CoherenceProperty::IntentMarkers,
         CoherenceProperty::Case,
     ];
-
-    /// The properties that every node can help to examine if the log has this version.
-    pub fn supported_by(version: u32) -> Vec<CoherenceProperty> {
-        let is_known = |property: &CoherenceProperty| {
-            *property != CoherenceProperty::Locks || version >= LOCKS_SINCE
-        };
-        CoherenceProperty::ALL.into_iter().filter(is_known).collect()
-    }
 
     /// Name of the property, for operators.
     pub fn name(self) -> &'static str {

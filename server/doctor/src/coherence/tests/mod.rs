@@ -45,7 +45,7 @@ async fn examined_with(defect: CoherenceDefect) -> CoherenceReport {
         .unwrap();
     let one = DirectExecutor(SideState::find(coherent, ISSUER, RUN).await.unwrap().unwrap());
     let other = DirectExecutor(SideState::find(defective, ISSUER, RUN).await.unwrap().unwrap());
-    let properties = CoherenceProperty::ALL.to_vec();
+    let properties = &CoherenceProperty::ALL;
     let plan = ExaminationPlan {
         run: RUN,
         scope: ExaminationScope::Cluster,

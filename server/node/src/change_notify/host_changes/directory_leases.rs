@@ -10,7 +10,6 @@ use futures::future::join_all;
 use holdfast_cluster::command::{Command, DirectoryLeases};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{ClusterState, LeaseId};
-use holdfast_cluster::version::HOST_ACCESS;
 use holdfast_proto::types::{FileKey, LeaseState, VolumeId};
 use holdfast_vfs::{DirRef, Vfs, WatchScope};
 
@@ -33,15 +32,12 @@ pub enum LeaseOrigin {
 }
 
 /// True if a CREATE may request a lease on a directory of this share.
-pub fn may_request(node: &Node, tree: &DiskTree) -> bool {
+pub fn may_request(tree: &DiskTree) -> bool {
     match tree.settings.directory_leases {
         DirectoryLeases::Always => true,
         DirectoryLeases::Never => false,
         DirectoryLeases::Auto if !tree.volume.supports_host_notifications() => true,
-        DirectoryLeases::Auto => {
-            tree.volume.watch_scope() == WatchScope::AllHosts
-                && node.cluster.state().version() >= HOST_ACCESS
-        }
+        DirectoryLeases::Auto => tree.volume.watch_scope() == WatchScope::AllHosts,
     }
 }
 
@@ -123,9 +119,6 @@ pub(super) async fn check_paths(
 /// Breaks the leases on stale directories. If that is not possible now, they stay stale for the
 /// next poll.
 pub(super) async fn break_stale(node: &Node, volume: VolumeId) {
-    if node.cluster.state().version() < HOST_ACCESS {
-        return;
-    }
     let monitor = &node.watches.host_changes;
     let stale: Vec<FileKey> = {
         let mut state = monitor.state.lock();

@@ -4,7 +4,6 @@
 use holdfast_cluster::command::{Command, FileLocation, IntentId};
 use holdfast_cluster::outcome::{CommandRefusal, OpenGrant, Outcome};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::version::UNTOUCHED_CREATES;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::break_wait;
 use holdfast_node::gate::IoKind;
@@ -223,8 +222,7 @@ pub(super) async fn withdraw_intent(
     ctx: &RequestContext,
     intent: IntentId,
 ) -> Result<(), RequestFailure> {
-    let untouched = ctx.node.cluster.state().version() >= UNTOUCHED_CREATES;
-    ctx.node.cluster.submit(Command::FailCreate { intent, untouched }).await?;
+    ctx.node.cluster.submit(Command::FailCreate { intent, untouched: true }).await?;
     Ok(())
 }
 

@@ -37,7 +37,6 @@ pub mod unreclaimed;
 
 use futures::future::BoxFuture;
 use holdfast_cluster::state::LeaseId;
-use holdfast_cluster::version::APPLE_OPENS;
 use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
@@ -107,8 +106,7 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
     };
     match plan::plan(&request, &caller, &ctx.tree)? {
         CreatePlan::Open(mut plan) => {
-            plan.terms.is_apple_client =
-                caller.is_apple_client && ctx.node.cluster.state().version() >= APPLE_OPENS;
+            plan.terms.is_apple_client = caller.is_apple_client;
             if caller.is_apple_client && !caller.is_replay {
                 plan.terms.replay = repetition::is_repeated_by_mac(&ctx, &plan).await?;
             }

@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use holdfast_cluster::command::{Command, FileLocation, OpenTerms};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{ClusterState, TransientOpen};
-use holdfast_cluster::version::DELEGATION;
 use holdfast_node::change_notify::directory_leases;
 use holdfast_node::peers::open_owner::BoundOpen;
 use holdfast_node::recycle_bin;
@@ -58,8 +57,7 @@ impl ExistingFile {
         let mut terms = terms_for(ctx, plan, is_directory);
         // The log may still have a recycled file by its old name, as if that were another link.
         let is_recycled = recycle_bin::contains(&self.location.path);
-        terms.has_hard_links = (self.has_several_links() || is_recycled)
-            && ctx.node.cluster.state().version() >= DELEGATION;
+        terms.has_hard_links = self.has_several_links() || is_recycled;
         if let Some(lease) = terms.lease.as_mut().filter(|_| is_recycled && is_directory) {
             // Files enter and expire without a break.
             lease.state = LeaseState::NONE;
@@ -74,7 +72,7 @@ pub(super) fn terms_for(ctx: &RequestContext, plan: &OpenPlan, is_directory: boo
     let mut terms = plan.terms.clone();
     if let Some(lease) = &mut terms.lease
         && is_directory
-        && !directory_leases::may_request(&ctx.node, &ctx.tree)
+        && !directory_leases::may_request(&ctx.tree)
     {
         lease.state = LeaseState::NONE;
     }

@@ -8,7 +8,6 @@ use holdfast_cluster::command::{Command, IntentId, StagedFile};
 use holdfast_cluster::outcome::{CommandRefusal, OpenGrant, Outcome};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NameHolder;
-use holdfast_cluster::version::STAGED_CREATES;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::request::submit::FinalOutcome;
 use holdfast_node::request::{RequestContext, RequestFailure};
@@ -38,8 +37,7 @@ pub(super) async fn is_possible(
         return Ok(false);
     }
     let state = node.cluster.state();
-    Ok(state.version() >= STAGED_CREATES
-        && !plan.terms.replay
+    Ok(!plan.terms.replay
         && !plan.wants_directory()
         && state.allows_staged_create(node.cluster.incarnation(), &plan.terms, &location)
         && !node.shares_without_staging.lock().contains(&ctx.tree.share))

@@ -10,7 +10,6 @@ use std::pin::pin;
 use futures::future::{Either, select};
 use holdfast_cluster::command::{Command, FileLocation, NameVersion};
 use holdfast_cluster::outcome::{CommandRefusal, Duty, Outcome};
-use holdfast_cluster::version::{HARD_LINKS, RENAME_MOVES_OWN_OPENS};
 use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::gate::{GateError, IoKind};
 use holdfast_node::opens::file_access::{self, FileAccessError};
@@ -76,9 +75,6 @@ pub(super) async fn link(
     }
     if open.state.lock().location.is_stream() {
         return Err(NtStatus::INVALID_PARAMETER.into());
-    }
-    if ctx.node.cluster.state().version() < HARD_LINKS {
-        return Err(NtStatus::NOT_SUPPORTED.into());
     }
     rename_or_link(ctx, open, information, NameOperation::Link).await
 }
@@ -315,14 +311,12 @@ struct NameChange {
     replace_if_exists: bool,
 }
 
-/// The hidden location to which a replaced file moves while it is still open. None for streams, and
-/// until the cluster's version supports such locations.
+/// The hidden location to which a replaced file moves while it is still open. None for streams.
 async fn orphan_location(
     ctx: &RequestContext,
     lookup: &TargetLookup,
 ) -> Result<Option<FileLocation>, RequestFailure> {
-    let is_supported = ctx.node.cluster.state().version() >= HARD_LINKS;
-    if lookup.replace.is_none() || lookup.to.is_stream() || !is_supported {
+    if lookup.replace.is_none() || lookup.to.is_stream() {
         return Ok(None);
     }
     let parent = locations::parent_dir(&lookup.to)?;
@@ -335,9 +329,7 @@ async fn orphan_location(
 /// rename as [MS-FSA] 2.1.5.15.12 demands. macOS expects that: Time Machine renames its first
 /// backup while it has files open in it.
 fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
-    open.directory
-        && ctx.session.has_negotiated_aapl()
-        && ctx.node.cluster.state().version() >= RENAME_MOVES_OWN_OPENS
+    open.directory && ctx.session.has_negotiated_aapl()
 }
 
 /// Submits the rename or link, and carries out its duty.

@@ -1,6 +1,5 @@
 //! Setting parts of a file's security descriptor ([MS-SMB2] 3.3.5.21.3, [MS-FSA] 2.1.5.17).
 
-use holdfast_cluster::version::SECURITY_BREAKS;
 use holdfast_node::access::{self, InvalidOwnerError};
 use holdfast_node::gate::IoKind;
 use holdfast_node::opens::file_access::FileGuard;
@@ -39,12 +38,8 @@ pub(super) async fn set(
         // Nothing is changed, and that needs no rights.
         return Ok(());
     }
-    let io = match ctx.node.cluster.state().version() >= SECURITY_BREAKS {
-        true => IoKind::ChangeSecurity,
-        false => IoKind::Other,
-    };
     // The breaks are acknowledged by now, so no notification is left to wait for.
-    let (file, _) = gated_io::begin_io(ctx, open, &io).await?;
+    let (file, _) = gated_io::begin_io(ctx, open, &IoKind::ChangeSecurity).await?;
     let result = apply(ctx, open, &file, requested, parts).await;
     open.descriptor.record_changes(CompletionFilter::SECURITY);
     file.leave().await?;

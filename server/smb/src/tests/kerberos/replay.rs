@@ -47,20 +47,3 @@ async fn an_authenticator_that_another_node_has_recorded_is_refused() {
     assert_eq!(recorded, Outcome::Done);
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
 }
-
-#[tokio::test]
-async fn during_an_update_a_node_remembers_authenticators_by_itself() {
-    let cluster = Arc::new(SingleNodeCluster::at_version(version::RELEASE_0_2));
-    let clock = Arc::new(ManualClock);
-    let random = Arc::new(testing::DeterministicRandom::default());
-    let node = Arc::new(Node::new(cluster.clone(), BTreeMap::new(), clock, random, usize::MAX));
-    node.set_kerberos(Arc::new(MockKerberos::default()));
-    join_domain(&cluster, DomainSettings::default());
-    assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::SUCCESS);
-    assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
-    let begin =
-        Command::Cluster(ClusterCommand::ActivateVersion { version: version::REPLAY_CACHE });
-    assert_eq!(cluster.apply(begin), Outcome::Done);
-    assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
-    assert_eq!(log_on(&node, "alice@HF.TEST 600").await.1, NtStatus::SUCCESS);
-}

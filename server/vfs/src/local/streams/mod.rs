@@ -116,12 +116,11 @@ impl VolumeState {
         };
         let fd = reopen(handle, kind, access).map_err(os_error("open"))?;
         let for_update = access == FdAccess::ReadWrite;
-        if for_update {
-            // Each operation has its own descriptor, so that the lock also serializes operations of one node. Older
-            // releases take no other lock for a directory.
+        let is_directory = kind == FileKind::Directory;
+        if for_update && !is_directory {
+            // Each operation has its own descriptor, so that the lock also serializes operations of one node.
             try_lock_file(fd.as_fd())?;
         }
-        let is_directory = kind == FileKind::Directory;
         let directory_lock = (for_update && is_directory).then(|| self.lock_directory(key));
         Ok(StreamOwner { volume: self, fd, key, kind, directory_lock: directory_lock.transpose()? })
     }
