@@ -18,9 +18,9 @@ def fence_settings(cluster, script: str) -> str:
     return f'[fence]\ncommand = ["{cluster.script("fence", script)}"]\n'
 
 
-def drill(cluster, node: int, target: int, seconds: int = 60) -> tuple[int, str]:
+def drill(cluster, node: int, *target: int, seconds: int = 60) -> tuple[int, str]:
     """Returns the exit status and the output. Starts nodes again after the verdict, as their hosts would return."""
-    with cluster.spawn(node, "drill", target, "--yes", "--wait", seconds) as process:
+    with cluster.spawn(node, "drill", *target, "--yes", "--wait", seconds) as process:
         output = ""
         for line in process.stdout:
             output += line

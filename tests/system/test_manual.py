@@ -22,7 +22,8 @@ import pytest
 from manual.examples import DOCS, TASK_PAGES, shape
 
 from .cluster import NODES, Cluster
-from .waiting import PATIENCE_SECONDS, until
+from .test_drill import drill
+from .waiting import PATIENCE_SECONDS
 
 README = DOCS.parent / "README.md"
 EXAMPLE_CLUSTER_ID = "6f3755a6-d620-4f81-9bae-6b49b0f9287d"
@@ -201,14 +202,11 @@ def test_readme_shows_what_dev_prints(program):
     assert_readme_shows("Holdfast: ", re.sub(r" +leads$", "", printed, flags=re.MULTILINE))
 
 
-def test_readme_shows_the_drill_of_a_moving_volume(cluster, tmp_path):
+def test_readme_shows_the_drill_of_a_moving_volume(cluster):
     cluster.create(arbiter=3, settings='[volume.device]\ntype = "emulated"')
-    cluster.add_share()
-    administrator = Administrator(cluster, tmp_path)
-    standby = until(
-        "there is a standby", lambda: re.search(r"standby node (\d)", administrator.run("holdfast volume list"))
-    )
-    printed = administrator.run(f"holdfast drill --yes --config {cluster.config(int(standby[1]))}")
+    standby = 3 - cluster.status(3)["moving_volumes"][0]["owner"]
+    status, printed = drill(cluster, standby)
+    assert status == 0, printed
     assert_readme_shows("host2# holdfast drill", printed)
 
 
