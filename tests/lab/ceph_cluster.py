@@ -66,8 +66,8 @@ ceph fs new {FILE_SYSTEM} metadata data
 class CephCluster:
     """Runs on a host of its own, on which `ceph` has the administrator's key."""
 
-    def __init__(self, site):
-        self.host = site.host(HOST_NUMBER)
+    def __init__(self, host):
+        self.host = host
         values = {"fsid": uuid.uuid4(), "osd_uuid": uuid.uuid4(), "address": self.host.address}
         self.host.file("/etc/ceph/ceph.conf").write_text(CONFIGURATION.format(**values))
         for script, daemon, name in (

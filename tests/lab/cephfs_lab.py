@@ -30,7 +30,7 @@ KEY_DIRECTORY = "/root/ceph"
 
 class CephFsLab:
     def __init__(self, site):
-        self.ceph = ceph_cluster.CephCluster(site)
+        self.ceph = ceph_cluster.CephCluster(site.host(ceph_cluster.HOST_NUMBER))
         said("Ceph has a file system")
         self.ceph.host.run(f"set -e; mkdir {KEY_DIRECTORY}; cd {KEY_DIRECTORY}\n{manual_block(PAGE, 'fs authorize')}")
         self.ceph.host.run(manual_block(PAGE, "paxos_propose_interval"))

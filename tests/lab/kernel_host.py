@@ -33,7 +33,11 @@ for directory in /proc /sys /dev /run; do mount --rbind $directory $root$directo
 for directory in /tmp /mnt; do mount -t tmpfs tmpfs $root$directory; done
 mkdir -p $root{repository}
 mount --bind {repository} $root{repository}
-{storage_script}
+# A sync on hostfs would stop the whole kernel until the disk has answered.
+mount -t tmpfs -o mode=700 tmpfs $root/var/lib/holdfast
+# A copy, so that the program can be rebuilt while the lab runs.
+cp $root/usr/bin/holdfast /tmp/holdfast
+mount --bind /tmp/holdfast $root/usr/bin/holdfast
 echo {name} >/proc/sys/kernel/hostname
 ip -batch - <<END
 address flush dev vec0
@@ -43,19 +47,11 @@ link set eth0 up
 address add {address}/24 dev eth0
 address add 127.0.0.1/8 dev lo
 END
-# Unlike chroot, this also applies to the programs that the kernel starts, such as DRBD's handlers.
+# Unlike chroot, this also applies to the programs that the kernel starts.
 pivot_root $root $root/run/first-root
 cd /
 : >/run/share/booted
 PYTHONDONTWRITEBYTECODE=1 exec {remote_command} --listen {address}
-"""
-
-MEMORY_STORAGE_SCRIPT = """
-# A sync on hostfs would stop the whole kernel until the disk has answered.
-mount -t tmpfs -o mode=700 tmpfs $root/var/lib/holdfast
-# A copy, so that the program can be rebuilt while the lab runs.
-cp $root/usr/bin/holdfast /tmp/holdfast
-mount --bind /tmp/holdfast $root/usr/bin/holdfast
 """
 
 PRIVILEGES_SCRIPT = """
@@ -126,20 +122,14 @@ class KernelService:
 class KernelHost(LabHost):
     """Writes its logs straight to the directory `logs`, if there is one. The faults of `LabHost` do not apply."""
 
-    # Provides the data directory and the program, as a part of `BOOT_SCRIPT`.
-    storage_script = MEMORY_STORAGE_SCRIPT
-    disks: tuple[pathlib.Path, ...] = ()
-    boots_on_creation = True
-
     def __init__(self, site: LabSite, number: int, logs: pathlib.Path | None) -> None:
         self.logs = logs
         self.created_logs: set[pathlib.Path] = set()
         self.cleanup = contextlib.ExitStack()
         super().__init__(site, number)
         site.hosts[number] = self
-        if self.boots_on_creation:
-            self.start_kernel()
-            self.await_kernel()
+        self.start_kernel()
+        self.await_kernel()
 
     def start_kernel(self) -> None:
         console = self.create_log("console")
@@ -148,13 +138,12 @@ class KernelHost(LabHost):
             logs=shlex.quote(str(console.parent)),
             guest_logs=GUEST_LOG_DIRECTORY,
             repository=shlex.quote(str(ROOT)),
-            storage_script=self.storage_script.format(init=self.init),
             name=self.name,
             number=self.number,
             address=self.address,
             remote_command=shlex.join(REMOTE_COMMAND),
         )
-        self.kernel = LinuxClient("bash", "-c", script, memory=MEMORY, disks=self.disks)
+        self.kernel = LinuxClient("bash", "-c", script, memory=MEMORY)
         (self.kernel.dir / "console").symlink_to(console)
         self.cleanup.enter_context(self.kernel)
 

@@ -45,7 +45,7 @@ class CephFsStorage:
     programs = ceph_cluster.PROGRAMS
 
     def __init__(self, site: LabSite, logs: pathlib.Path | None) -> None:
-        self.host: LabHost = ceph_cluster.CephCluster(site).host
+        self.host: LabHost = ceph_cluster.CephCluster(site.host(ceph_cluster.HOST_NUMBER)).host
         self.host.run(f"set -e; mkdir {KEY_DIRECTORY}; cd {KEY_DIRECTORY}\n{manual_block(PAGE, 'fs authorize')}")
         self.host.run(manual_block(PAGE, "paxos_propose_interval"))
 

@@ -105,9 +105,8 @@ def remove_leftovers():
 class LinuxClient:
     """A kernel that runs one program, as long as the block lasts."""
 
-    def __init__(self, *job, memory="512M", disks=()):
-        """`disks` are image files, which become /dev/ubda, /dev/ubdb and so on."""
-        self.job, self.memory, self.disks = job, memory, disks
+    def __init__(self, *job, memory="512M"):
+        self.job, self.memory = job, memory
         self.dir = pathlib.Path(tempfile.mkdtemp(prefix="holdfast-linux-client-", dir="/tmp"))
         self.printed = 0
         self.process = None
@@ -158,7 +157,6 @@ class LinuxClient:
             "initcall_blacklist=raid6_select_algo",
             # Kernels from 6.16 on start programs much faster with this. Older ones ignore it.
             "seccomp=on",
-            *(f"ubd{number}={disk}" for number, disk in enumerate(self.disks)),
         ]
         with (self.dir / "console").open("ab") as console:
             self.process = subprocess.Popen(

@@ -47,7 +47,9 @@ def silence_limit(client: Client, seconds: float = SILENCE_LIMIT) -> Iterator[No
 
 
 @contextlib.contextmanager
-def connection(client: Client, address: str, seconds: float, connect_seconds: float) -> Iterator[Client]:
+def connection(
+    client: Client, address: str, seconds: float = SILENCE_LIMIT, connect_seconds: float = SILENCE_LIMIT
+) -> Iterator[Client]:
     """Connects the client for a block that may take `seconds`."""
     try:
         with silence_limit(client, seconds):
@@ -79,6 +81,7 @@ class Writer(threading.Thread):
         self.acknowledged: list[bytes] = []
         # What an application would have seen. The thread ends at the first.
         self.error: str | None = None
+        self.reconnects = 0
         self.longest_pause = 0.0
         self.last_answer = time.monotonic()
         self.is_stopping = threading.Event()
@@ -93,6 +96,7 @@ class Writer(threading.Thread):
                     self.addresses.append(self.addresses.pop(0))
                     self.reconnect()
                     log.info("client: the handle is back")
+                    self.reconnects += 1
                     is_reconnecting = False
                 request()
         except CLIENT_ERRORS as error:
@@ -177,9 +181,7 @@ class Writer(threading.Thread):
     def second_client(self):
         """Another machine of the same user, for the length of a `with` block."""
         own = self.client
-        return connection(
-            Client(own.user, own.password, own.share, own.port), self.addresses[0], SILENCE_LIMIT, SILENCE_LIMIT
-        )
+        return connection(Client(own.user, own.password, own.share, own.port), self.addresses[0])
 
     def count_lost_writes(self) -> int:
         """Reads the closed file through a new connection."""

@@ -26,7 +26,7 @@ cat <&3
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("device", choices=[device.value for device in Device])
+    parser.add_argument("device", choices=[device.value for device in Device if device is not Device.RBD])
     parser.add_argument("command", nargs=argparse.REMAINDER)
     arguments = parser.parse_args()
     device = Device(arguments.device)

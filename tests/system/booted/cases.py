@@ -4,7 +4,19 @@ import enum
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from . import btrfs, checks, guided_setup, life_cycle, offsite, outages, stale_copies, transitions
+from . import (
+    btrfs,
+    checks,
+    failovers,
+    guided_setup,
+    life_cycle,
+    offsite,
+    outages,
+    stale_copies,
+    transitions,
+    two_volumes,
+    workloads,
+)
 from . import single_faults as faults
 from .single_faults import HELPER, NODE
 from .site import Device
@@ -24,6 +36,8 @@ PAUSE_LIMIT = 10
 OWN_DISK = 20
 # The same if the case itself delays the fence-peer handler.
 LATE_HANDLER = PAUSE_LIMIT + transitions.HANDLER_DELAY_SECONDS
+# The same for RBD, whose fence and attach start Ceph's large program three times.
+RBD_COMMANDS = 20
 # Without a spare for the part, the pause lasts as long as the fault.
 OUTAGE = None
 
@@ -134,6 +148,13 @@ CASES = [
     Case("share", "is restored", "serving", BTRFS, offsite.share_is_overwritten_and_servers_are_destroyed),
     Case("backup", "is interrupted", "moving", BTRFS, offsite.copy_is_interrupted_by_failovers),
     Case("backup", "is overdue", "serving", BTRFS, offsite.overdue_copy_is_reported),
+
+    Case("volume", "fails over", "in each way", BOTH, failovers.each_kind),
+    Case("volume", "fails over", "by commands", (Device.RBD,), failovers.each_fence_of_rbd, RBD_COMMANDS,
+         start=Start.EMPTY_DISKS),
+    Case("two volumes", "fail over", "serving", ISCSI, two_volumes.each_server_freezes),
+    Case("histories", "are verified", "moving", DRBD, workloads.histories_are_verified),
+    Case("database", "commits", "moving", DRBD, workloads.sqlite_commits_on_a_mount),
 
     Case("drill", "passes", "serving", BOTH + BTRFS, checks.manual_failover_test),
     Case("drill", "has no fit standby", "serving", DRBD, checks.drill_with_unfit_standby),

@@ -11,6 +11,8 @@ PACKAGES = (
     "systemd-sysv udev dbus kmod ifupdown iproute2 procps psmisc socat dmsetup e2fsprogs xfsprogs "
     "age btrfs-progs dma drbd-utils open-iscsi openssh-server tgt user-mode-linux"
 ).split()
+# Only the image for RBD has these, because they take long to install.
+RBD_PACKAGES = ("ceph-common", "jq")
 GUEST_FILES = Path(__file__).parent / "guest"
 # These only cost time in each boot.
 MASKED_UNITS = (
@@ -33,15 +35,16 @@ class Image:
         return self.directory / "system.img"
 
 
-def provide_image(cache: Path) -> Image:
+def provide_image(cache: Path, more_packages: tuple[str, ...] = ()) -> Image:
     """Builds the image, unless the cache has one from the same recipe."""
     recipe = b"".join(path.read_bytes() for path in [Path(__file__), *sorted(GUEST_FILES.iterdir())])
+    recipe += " ".join(more_packages).encode()
     image = Image(cache / f"image-{hashlib.sha256(recipe).hexdigest()[:12]}")
     if not image.disk.exists():
         if image.directory.exists():
             shutil.rmtree(image.directory)
         image.directory.mkdir(parents=True)
-        install_debian(image.tree)
+        install_debian(image.tree, [*PACKAGES, *more_packages])
         configure(image.tree)
         write_disk(image)
     return image
@@ -56,8 +59,8 @@ def debian_archive() -> str:
     return addresses[0]
 
 
-def install_debian(tree: Path) -> None:
-    options = ["--quiet", "--variant=apt", f"--include={','.join(PACKAGES)}"]
+def install_debian(tree: Path, packages: list[str]) -> None:
+    options = ["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io", f"--include={','.join(packages)}"]
     subprocess.run(["mmdebstrap", *options, SUITE, tree, f"deb {debian_archive()} {SUITE} main"], check=True)
     for modules in (tree / "usr/lib/uml/modules").iterdir():
         (tree / "usr/lib/modules").mkdir(exist_ok=True)

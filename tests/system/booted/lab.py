@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from . import REPOSITORY, timeline
-from .image import Image, provide_image
+from .image import RBD_PACKAGES, Image, provide_image
 from .release import Release, build_package, provide_previous_package
 from .site import Device
 from .template import provide_template
 
-PROGRAMS = ("mmdebstrap", "mkfs.ext4", "debugfs", "ip", "nft", "pgrep", "setpriv", "cargo-deb")
+PROGRAMS = ("mmdebstrap", "mkfs.ext4", "debugfs", "xfs_repair", "ip", "nft", "pgrep", "setpriv", "cargo-deb")
 
 
 def path_from(variable: str) -> Path | None:
@@ -35,6 +35,9 @@ class Lab:
     def image(self) -> Image:
         prebuilt = path_from("BOOTED_IMAGE")
         return Image(prebuilt) if prebuilt else provide_image(self.cache)
+
+    def image_for(self, device: Device) -> Image:
+        return provide_image(self.cache, RBD_PACKAGES) if device is Device.RBD else self.image
 
     @functools.cached_property
     def release(self) -> Release:

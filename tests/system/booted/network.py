@@ -69,6 +69,15 @@ def add_ports(number: int) -> None:
         ip(f"tuntap add {port} mode tap", f"link set {port} master {network.bridge} up")
 
 
+def plug_in_namespace(number: int, pid: int) -> str:
+    """Gives the network namespace of a process the interface eth0 on the LAN, and returns its address."""
+    address = Network.LAN.address(number)
+    ip(f"link add {Network.LAN.port(number)} master {Network.LAN.bridge} up type veth peer name eth0 netns {pid}")
+    setup = f"ip address add {address}/24 dev eth0; ip link set eth0 up"
+    subprocess.run(["nsenter", f"--target={pid}", "--net", "sh", "-ec", setup], check=True)
+    return address
+
+
 def unplug(number: int) -> None:
     timeline.info("host%d is unplugged", number)
     ip(f"link set {Network.LAN.port(number)} nomaster")

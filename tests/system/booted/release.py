@@ -12,7 +12,7 @@ from . import REPOSITORY
 
 PREVIOUS_COMMIT = "7b92eb78"
 CODE_BLOCK = re.compile(r"^```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-SETUP_PAGES = ("drbd.md", "shared-disk.md", "first-cluster.md", "hosts.md", "offsite-backup.md")
+SETUP_PAGES = "drbd.md shared-disk.md other-devices.md setup.md first-cluster.md hosts.md offsite-backup.md".split()
 
 
 def output_of(*command: str | Path) -> str:
@@ -41,8 +41,12 @@ class Release:
         assert found, f"docs/{page} has no code block with: {text}"
         return found
 
+    @property
+    def program(self) -> Path:
+        return self.files / "usr/bin/holdfast"
+
     def program_and_units(self) -> list[Path]:
-        return [self.files / "usr/bin/holdfast", *sorted(self.files.glob("**/systemd/system/holdfast*.service"))]
+        return [self.program, *sorted(self.files.glob("**/systemd/system/holdfast*.service"))]
 
     @functools.cached_property
     def digest(self) -> str:

@@ -19,6 +19,7 @@ from .network import private_networks
 T = TypeVar("T")
 STORAGE_NUMBER = 20
 MOUNT_POINT = "/srv/holdfast"
+PEER_PORT = 14451
 STATUS_LIMIT = 20
 # Each poll starts a program, which takes processor time from the cluster.
 POLL_INTERVAL = 2
@@ -32,6 +33,8 @@ class Device(enum.Enum):
     # A shared disk from the target tgt, and one from the kernel's target.
     ISCSI = "iscsi"
     LIO = "lio"
+    # An image of Ceph, with the commands of the manual as its driver.
+    RBD = "rbd"
 
     @property
     def is_mirror(self) -> bool:
@@ -56,6 +59,12 @@ class Volume:
     standbys: tuple[int, ...]
     problem: str | None
 
+    @staticmethod
+    def parse(volume: dict) -> "Volume":
+        able = (host["node"] for host in volume["hosts"] if host["can_take"])
+        standbys = tuple(node for node in able if node != volume["owner"])
+        return Volume(volume["state"], volume["epoch"], volume["owner"], standbys, volume["problem"])
+
     @property
     def is_served(self) -> bool:
         return self.state == "served"
@@ -77,19 +86,24 @@ def boot(*hosts: Host) -> None:
 class Site:
     """Hosts 1 and 2 are the servers, and host 3 is the arbiter. At first, the number of a host is that of its node."""
 
-    def __init__(self, device: Device, image: Image, directory: Path) -> None:
+    def __init__(self, device: Device, image: Image, directory: Path, exits: contextlib.ExitStack) -> None:
         self.device = device
+        self.exits = exits
         self.image = image
         self.directory = directory
         self.hosts: list[Host] = []
         self.servers = [self.add_host(number, has_data_disk=device.is_mirror) for number in (1, 2)]
         self.arbiter = self.add_host(3)
-        self.storage = None if device.is_mirror else self.add_host(STORAGE_NUMBER, has_data_disk=True)
+        has_target = device in (Device.ISCSI, Device.LIO)
+        self.storage = self.add_host(STORAGE_NUMBER, has_data_disk=True) if has_target else None
+        # The host of Ceph, once `rbd.install_cluster` has started it.
+        self.ceph = None
         self.members = [*self.servers, self.arbiter]
         self.last_answers: dict[tuple[str, str], Result | None] = {}
 
     def add_host(self, number: int, has_data_disk: bool = False) -> Host:
         self.hosts.append(Host(number, self.image, self.directory, has_data_disk))
+        self.exits.callback(self.hosts[-1].end_kernel)
         return self.hosts[-1]
 
     def running_members(self) -> list[Host]:
@@ -104,14 +118,13 @@ class Site:
         self.last_answers[host.name, arguments] = answer
         return answer
 
-    def volume(self) -> Volume | None:
-        """As the arbiter sees it, or a server while the arbiter is off. None without an answer."""
+    def volumes(self) -> list[Volume]:
+        """As the arbiter sees them, or a server while the arbiter is off. Empty without an answer."""
         answer = self.query(self.running_members()[-1], "volume list --json")
-        if not answer or answer.status != 0 or not (volumes := json.loads(answer.output)):
-            return None
-        volume = volumes[0]
-        standbys = tuple(it["node"] for it in volume["hosts"] if it["can_take"] and it["node"] != volume["owner"])
-        return Volume(volume["state"], volume["epoch"], volume["owner"], standbys, volume["problem"])
+        return [Volume.parse(volume) for volume in json.loads(answer.output)] if answer and answer.status == 0 else []
+
+    def volume(self) -> Volume | None:
+        return next(iter(self.volumes()), None)
 
     def await_volume(self, what: str, condition: Callable[[Volume], bool], seconds: float = RETURN_LIMIT) -> Volume:
         def matching() -> Volume | None:
@@ -144,9 +157,5 @@ class Site:
 def open_site(device: Device, image: Image) -> Iterator[Site]:
     """The hosts are still off. Their disks are in memory, so that other work on this machine cannot stall them."""
     with private_networks(), tempfile.TemporaryDirectory(prefix="holdfast-booted.", dir="/dev/shm") as directory:
-        site = Site(device, image, Path(directory))
-        try:
-            yield site
-        finally:
-            for host in site.hosts:
-                host.end_kernel()
+        with contextlib.ExitStack() as exits:
+            yield Site(device, image, Path(directory), exits)

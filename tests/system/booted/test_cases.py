@@ -39,7 +39,7 @@ def play(trial: Trial, case: Case, template: Path | None) -> None:
 def run_trial(lab: Lab, case: Case, device: Device) -> Trial:
     provide_template = {Start.CLUSTER: lab.template, Start.PREVIOUS_RELEASE: lab.previous_template}.get(case.start)
     template = provide_template(device) if provide_template else None
-    with open_site(device, lab.image) as site:
+    with open_site(device, lab.image_for(device)) as site:
         trial = Trial(site, lab.release)
         try:
             play(trial, case, template)
@@ -69,7 +69,7 @@ def test_case(lab: Lab, case: Case, device: Device, capsys):
             limit = case.pause_limit * pause_factor
             trial.check(trial.longest_pause <= limit, f"the {pause} is above {limit:.0f} s")
     with capsys.disabled():
-        print(f"{pause} ", end="")
+        print("\n    ".join([pause, *trial.figures]), end=" ")
     if trial.failures:
         pytest.fail("\n".join([*trial.failures, f"timeline: {log}"]), pytrace=False)
-    verdict.write_text(pause)
+    verdict.write_text("; ".join([pause, *trial.figures]))

@@ -30,6 +30,8 @@ class Trial:
         self.release = release
         self.arbiter = site.arbiter
         self.failures: list[str] = []
+        # What the case has measured, as lines for its report.
+        self.figures: list[str] = []
         self.writer: Writer | None = None
         self.longest_pause = 0.0
 

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from ..booted.image import debian_archive
-from ..booted.network import Network, ip, private_networks
+from ..booted.network import Network, plug_in_namespace, private_networks
 from ..conftest import REPOSITORY
+from ..hosts import create_namespaces
 from ..processes import run
 from ..waiting import PATIENCE_SECONDS, wait_until
 from .control import NOBODY, DevCluster, write_despite_refusals
@@ -52,13 +53,9 @@ def image(program):
 def container() -> Iterator[subprocess.Popen]:
     """Runs `dev` in a network namespace on this test's switch."""
     with private_networks(), contextlib.ExitStack() as exits:
-        keeper = ["unshare", "--net", "sh", "-c", "echo && exec cat"]
-        host = exits.enter_context(subprocess.Popen(keeper, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
-        assert host.stdout.readline()
-        ip(f"link add {Network.LAN.port(1)} master {Network.LAN.bridge} up type veth peer name eth0 netns {host.pid}")
-        setup = f"ip link set lo up; ip address add {ADDRESS}/24 dev eth0; ip link set eth0 up"
-        run("nsenter", f"--target={host.pid}", "--net", "sh", "-ec", setup)
-        options = [f"--user={NOBODY}", "--cap-drop=all", f"--network=ns:/proc/{host.pid}/ns/net"]
+        keeper = create_namespaces(exits)
+        plug_in_namespace(1, keeper)
+        options = [f"--user={NOBODY}", "--cap-drop=all", f"--network=ns:/proc/{keeper}/ns/net"]
         process = exits.enter_context(subprocess.Popen(["podman", "run", "--name=dev", *options, "holdfast", *DEV]))
         exits.callback(run, "podman", "rm", "--force", "dev")
         yield process

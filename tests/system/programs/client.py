@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from .guest import NOBODY, PROGRAMS
 
 CLIENT_NUMBER = 50
 LISTED_FILES = 12_000
+COMMON_OPTIONS = "vers=3.1.1,persistenthandles,nobrl,handletimeout=30000"
 # Longer than a block by a forgotten open, with a crash recovery of PostgreSQL after it.
 PATIENCE_SECONDS = 240
 
@@ -42,10 +44,10 @@ def prepare_files(volume: Path) -> None:
 
 
 class ProgramHost(LinuxClient):
-    def __init__(self, kernel: Path, options: str) -> None:
+    def __init__(self, kernel: Path, options: str, programs: Iterable[str] = PROGRAMS) -> None:
         share, logon = f"//{FLOATING_ADDRESS}/{SHARE}", f"username={USER},password={PASSWORD}"
         guest = Path(__file__).with_name("guest.py")
-        super().__init__("/usr/bin/python3", guest, share, f"{options},{logon}", LISTED_FILES, *PROGRAMS, memory="1G")
+        super().__init__("/usr/bin/python3", guest, share, f"{options},{logon}", LISTED_FILES, *programs, memory="1G")
         self.dir.chmod(0o755)
         self.kernel_path = kernel
         self.steps: list[Step] = []

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from ..booted.client import SMB_PORT, serves
 from ..booted.host import NICENESS
-from ..booted.network import FLOATING_ADDRESS, Network, ip, private_networks
+from ..booted.network import FLOATING_ADDRESS, Network, plug_in_namespace, private_networks
 from ..cluster import NODES, Cluster
 from ..hosts import Loopback, create_namespaces, enter_namespaces
 from ..processes import run
@@ -32,10 +32,7 @@ class Switch(Loopback):
         # A mount helper has its socket below /run.
         self.keepers = {node: create_namespaces(exits, "mount -t tmpfs run /run") for node in NODES}
         for node, keeper in self.keepers.items():
-            port = Network.LAN.port(node)
-            ip(f"link add {port} master {Network.LAN.bridge} up type veth peer name eth0 netns {keeper}")
-            setup = f"ip address add {self.address(node)}/24 dev eth0; ip link set eth0 up"
-            run(*self.command_prefix(node), "sh", "-ec", setup)
+            plug_in_namespace(node, keeper)
 
     def address(self, node: int) -> str:
         return Network.LAN.address(node)

@@ -11,7 +11,7 @@ import pytest
 from ..booted import REPOSITORY
 from ..booted.client import start_writer
 from ..cluster import Cluster
-from .client import ProgramHost, prepare_files
+from .client import COMMON_OPTIONS, ProgramHost, prepare_files
 from .close_requests import CloseRequests
 from .faults import PLANNED_STOPS, Fault, Observation, kill
 from .floating_share import FloatingShare, Storage, Switch
@@ -26,7 +26,6 @@ pytestmark = [
 ]
 
 FAULTS = int(os.environ.get("PROGRAMS_FAULTS", "10"))
-COMMON_OPTIONS = "vers=3.1.1,persistenthandles,nobrl,handletimeout=30000"
 # Opens that the client has not reclaimed are listed as such after this time.
 TAKEOVER_SECONDS = 5.2
 # Requests of this time may still have gone to the old node.
