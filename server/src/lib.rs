@@ -1,75 +1,29 @@
 //! The command line: one program serves a node and administers a cluster.
 
-mod acl;
-mod address;
-mod announce;
-mod apply;
-mod audit;
-mod backup;
-mod certificates;
-mod cluster;
-mod config;
-mod console;
 mod core_dumps;
-mod directory_access;
-mod doctor;
-mod domain;
-mod drbd_resource;
-mod fence_findings;
-mod fencing;
-mod file;
-mod file_paths;
-mod file_use;
-mod from_samba;
-mod group;
-mod health;
-mod listing;
-mod mac_metadata;
-mod maintenance;
-mod members;
-mod mount_helper;
-mod next_steps;
-mod node;
-mod node_account;
+mod help_groups;
 mod packaging;
-mod privilege;
-mod progress_poller;
-mod recover;
 #[cfg(test)]
 mod reference;
 pub mod serve;
-mod session;
-mod settings;
-mod setup;
-mod share;
-mod share_access;
-mod share_overlap;
-mod shutdown;
-mod snapshot;
-mod snapshot_restore;
-mod status;
-mod status_warnings;
-mod subprocess;
-mod token;
-mod tree_copy;
 #[cfg(test)]
 mod usage_errors_tests;
 mod usage_hints;
-mod user;
-mod user_import;
-mod verify;
-mod volume;
-mod volume_job;
-mod why;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast_chaos::{drill, fault_command};
+use holdfast_cli::{
+    acl, address, apply, audit, cluster, config, console, doctor, domain, file, group,
+    mac_metadata, node, privilege, session, share, snapshot, status, user, verify, volume, why,
+};
 use holdfast_host::broken_pipe::exit_on_broken_pipe;
 use holdfast_host::build_info;
+use holdfast_maintenance::{backup, mount_helper, service};
+use holdfast_setup::{disks, from_samba, host as setup};
 
 const COMMIT: &str = env!("HOLDFAST_BUILD_COMMIT");
 static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -107,7 +61,7 @@ enum TopLevelCommand {
     /// Make this host a node of the cluster that `holdfast setup` has created
     #[command(long_about = setup::JOIN_HELP)]
     Join(setup::JoinArguments),
-    /// Add hosts to that cluster later, or replace one
+    /// Add hosts to a running cluster, or replace one
     #[command(long_about = setup::INVITE_HELP, after_help = setup::INVITE_EXAMPLES)]
     Invite(setup::InviteArguments),
     /// Test a failover of this cluster with its real fence
@@ -136,7 +90,7 @@ enum TopLevelCommand {
     MountHelper(mount_helper::MountHelperArguments),
     /// Send notifications, and run scrubs and backups, beside this host's node
     #[command(subcommand)]
-    Maintenance(maintenance::MaintenanceCommand),
+    Maintenance(service::MaintenanceCommand),
     /// DRBD's fence-peer handler: waits until the cluster lets this host write without its peer
     DrbdFencePeer,
     /// Create a cluster, and change its settings
@@ -195,7 +149,7 @@ enum TopLevelCommand {
     Audit(audit::AuditCommand),
     /// Show, move and enlarge volumes that one host mounts at a time
     #[command(subcommand, long_about = volume::LONG_ABOUT)]
-    Volume(volume::VolumeCommand),
+    Volume(VolumeCommand),
     /// Manage addresses that move between nodes
     #[command(subcommand, long_about = address::LONG_ABOUT)]
     Address(address::AddressCommand),
@@ -228,6 +182,14 @@ enum TopLevelCommand {
     /// Write the manual pages of all commands to a directory
     #[command(hide = true)]
     ManPages(packaging::ManPagesArguments),
+}
+
+#[derive(Subcommand)]
+enum VolumeCommand {
+    #[command(flatten)]
+    InCluster(volume::VolumeCommand),
+    #[command(flatten)]
+    OnDisks(disks::DiskCommand),
 }
 
 /// Runs the command line. Exits with 0 on success, 1 on failure and 2 on a usage error. `serve` may
@@ -270,7 +232,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Join(arguments) => setup::run_join(arguments),
         TopLevelCommand::Invite(arguments) => setup::run_invite(&arguments),
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
-        TopLevelCommand::Maintenance(command) => maintenance::run(command),
+        TopLevelCommand::Maintenance(command) => service::run(command),
         TopLevelCommand::MdsClient => holdfast_host::fence::run_mds_client().map_err(Into::into),
         TopLevelCommand::FreezeProcess(arguments) => serve::freeze_process(&arguments),
         TopLevelCommand::Cluster(command) => cluster::run(command),
@@ -293,7 +255,8 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Why(arguments) => why::run(&arguments),
         TopLevelCommand::Audit(command) => audit::run(command),
         TopLevelCommand::Address(command) => address::run(command),
-        TopLevelCommand::Volume(command) => volume::run(command),
+        TopLevelCommand::Volume(VolumeCommand::InCluster(command)) => volume::run(command),
+        TopLevelCommand::Volume(VolumeCommand::OnDisks(command)) => disks::run(command),
         TopLevelCommand::Node(command) => node::run(command),
         TopLevelCommand::Bench(arguments) => holdfast_bench::run(arguments),
         TopLevelCommand::Completions(arguments) => {
@@ -304,7 +267,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         }
         // The exit status of these depends on what they find.
         TopLevelCommand::Status(arguments) if arguments.check => {
-            return health::run(&arguments.node);
+            return status::check::run(&arguments.node);
         }
         TopLevelCommand::Status(arguments) => status::run(arguments),
         TopLevelCommand::DrbdFencePeer => return mount_helper::run_drbd_fence_peer(),
@@ -327,7 +290,10 @@ fn parse_command_line(
     arguments_os: impl IntoIterator<Item = OsString>,
 ) -> Result<CommandLine, clap::Error> {
     let arguments_os = usage_hints::reorder_arguments(arguments_os.into_iter().collect());
-    CommandLine::try_parse_from(&arguments_os)
+    let program = help_groups::with_groups(CommandLine::command(), None);
+    let matches = program.try_get_matches_from(&arguments_os);
+    matches
+        .and_then(|matches| CommandLine::from_arg_matches(&matches))
         .map_err(|error| usage_hints::add_hint(error, &CommandLine::command(), &arguments_os))
 }
 

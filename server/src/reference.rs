@@ -5,11 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory};
+use holdfast_cli::config;
 use holdfast_cluster::state::limits as cluster;
 use holdfast_host::config::NODES_MAX;
 use holdfast_node::limits as node;
 
-use crate::{CommandLine, config};
+use crate::CommandLine;
+use crate::help_groups::with_groups;
 
 const REWRITE_VARIABLE: &str = "REWRITE_GOLDENS";
 const HELP_WIDTH: usize = 110;
@@ -44,7 +46,8 @@ fn write_command(page: &mut String, command: &Command, path: &str) {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let mut program = CommandLine::command().disable_help_subcommand(true);
+    let mut program =
+        with_groups(CommandLine::command(), Some(HELP_WIDTH)).disable_help_subcommand(true);
     program.build();
     let mut page = "The text of `--help` for every command.\n\n".to_owned();
     write_command(&mut page, &program, "holdfast");

@@ -32,6 +32,9 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
 /// The crates of the product, from the highest to the lowest. The next two lists are its beginnings.
 const PRODUCT_CRATES: &[&str] = &[
     "holdfast_server",
+    "holdfast_setup",
+    "holdfast_cli",
+    "holdfast_maintenance",
     "holdfast_chaos",
     "holdfast_bench",
     "holdfast_terminal",
@@ -49,8 +52,8 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_cluster",
     "holdfast_machine",
 ];
-const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(6).0;
-const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(15).0;
+const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(9).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(18).0;
 
 /// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
 /// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates

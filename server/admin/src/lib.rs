@@ -56,7 +56,7 @@ pub use names::{
 pub use peer_responder::AdminPeerResponder;
 pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
 pub use socket::{AdminSocket, ServeError, serve};
-pub use state_view::{PreJoinState, format_age, format_timestamp};
+pub use state_view::{PreJoinState, format_timestamp};
 pub use volumes::MISSING_DIRECTORY;
 
 /// The service's messages and stubs, generated from `proto/holdfast/admin.proto`.

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_doctor::format_bytes;
+use holdfast_system::duration::format_interval;
+use holdfast_system::size::format_bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use tonic::Status;
 
-use crate::policy_values::format_interval;
 use crate::{format_timestamp, pb};
 
 /// A service that has been silent for longer counts as stopped. One delivery must fit into this time.

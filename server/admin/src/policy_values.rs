@@ -1,8 +1,7 @@
-//! Sizes, networks, intervals and privileges as administrators write them, on the command line and in settings files.
+//! Networks, patterns and privileges as administrators write them, on the command line and in settings files.
 
 use std::net::IpAddr;
 
-use bytesize::ByteSize;
 use holdfast_proto::types::Privileges;
 use ipnet::IpNet;
 
@@ -12,12 +11,8 @@ pub const UNENFORCED_LIMIT_WARNING: &str = "clients see the size limit, but it i
 /// A text that is not the value of a setting.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidValue {
-    #[error("{0:?} is no size: write 500GiB, or 2TB for powers of 1,000")]
-    Size(String),
     #[error("{0:?} is no network: write 192.0.2.0/24, 2001:db8::/32 or one address")]
     Network(String),
-    #[error("{0:?} is no interval: write whole seconds or more, such as 15m, 1h or 7d")]
-    Interval(String),
     #[error(
         "{0:?} is no privilege: write backup, restore, security, manage-volume or backup-operator"
     )]
@@ -28,23 +23,6 @@ pub enum InvalidValue {
         parts.join(",")
     )]
     PatternList { written: String, parts: Vec<String> },
-}
-
-/// Parses a number of bytes with its unit.
-pub fn parse_size(text: &str) -> Result<u64, InvalidValue> {
-    text.trim()
-        .parse::<ByteSize>()
-        .map(|size| size.0)
-        .map_err(|_| InvalidValue::Size(text.to_owned()))
-}
-
-/// The inverse of [`parse_size`], which never rounds.
-pub fn format_size(bytes: u64) -> String {
-    use bytesize::{GB, GIB, MB, MIB, TB, TIB};
-    let units = [(TIB, "TiB"), (TB, "TB"), (GIB, "GiB"), (GB, "GB"), (MIB, "MiB"), (MB, "MB")];
-    let (factor, unit) =
-        units.into_iter().find(|(factor, _)| bytes.is_multiple_of(*factor)).unwrap_or((1, ""));
-    format!("{}{unit}", bytes / factor)
 }
 
 /// Parses CIDR notation, or a single address.
@@ -77,25 +55,6 @@ pub fn check_single_pattern(pattern: &str) -> Result<(), InvalidValue> {
     Err(InvalidValue::PatternList { written: pattern.to_owned(), parts })
 }
 
-/// Parses the interval of a schedule, and returns its seconds.
-pub fn parse_interval(text: &str) -> Result<u64, InvalidValue> {
-    let seconds = match text.trim().strip_suffix('d') {
-        Some(days) => days.parse::<u32>().ok().map(|days| u64::from(days) * 86_400),
-        None => holdfast_system::duration::parse_duration(text)
-            .filter(|it| it.subsec_nanos() == 0)
-            .map(|it| it.as_secs()),
-    };
-    seconds.filter(|seconds| *seconds > 0).ok_or_else(|| InvalidValue::Interval(text.to_owned()))
-}
-
-/// The inverse of [`parse_interval`].
-pub fn format_interval(seconds: u64) -> String {
-    let units = [(86_400, "d"), (3_600, "h"), (60, "m")];
-    let (factor, unit) =
-        units.into_iter().find(|(factor, _)| seconds.is_multiple_of(*factor)).unwrap_or((1, "s"));
-    format!("{}{unit}", seconds / factor)
-}
-
 pub(crate) fn parse_privileges(names: &[String]) -> Result<Privileges, InvalidValue> {
     names.iter().try_fold(Privileges::NONE, |all, name| {
         Ok(all
@@ -106,16 +65,6 @@ pub(crate) fn parse_privileges(names: &[String]) -> Result<Privileges, InvalidVa
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_interval_has_a_unit_and_whole_seconds() {
-        for text in ["90s", "15m", "36h", "7d"] {
-            assert_eq!(format_interval(parse_interval(text).unwrap()), text);
-        }
-        for text in ["", "5", "0d", "1500ms", "-1d"] {
-            assert!(parse_interval(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn a_list_in_one_pattern_is_refused_with_its_right_spelling() {
@@ -129,13 +78,6 @@ mod tests {
         for pattern in ["*.exe", "*,v", "Copy of *.doc", "Network Trash Folder", "a?b", "* - *.tmp"]
         {
             assert!(check_single_pattern(pattern).is_ok(), "{pattern}");
-        }
-    }
-
-    #[test]
-    fn a_formatted_size_parses_to_the_same_number() {
-        for text in ["500GiB", "2TB", "1536MiB", "1234567"] {
-            assert_eq!(format_size(parse_size(text).unwrap()), text);
         }
     }
 }

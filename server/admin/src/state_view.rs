@@ -79,17 +79,6 @@ pub(super) async fn read(joined: &JoinedNode) -> Result<StateView, Status> {
     Ok(StateView { state: cluster.state(), applied: cluster.applied_index(), stale_since })
 }
 
-/// Formats a duration, such as "34 seconds".
-pub fn format_age(age: Duration) -> String {
-    match age.as_secs() {
-        1 => "1 second".to_owned(),
-        seconds @ 0..120 => format!("{seconds} seconds"),
-        seconds @ 120..7_200 => format!("{} minutes", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} hours", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
-}
-
 /// Formats a time since the Unix epoch, such as "2026-12-23 at 20:51:07 UTC".
 pub fn format_timestamp(time: Duration) -> String {
     let second = time.as_secs() % 86_400;
@@ -110,9 +99,6 @@ mod tests {
 
     #[test]
     fn times_are_shown_for_people() {
-        let format = |seconds| format_age(Duration::from_secs(seconds));
-        assert_eq!([format(1), format(34), format(600)], ["1 second", "34 seconds", "10 minutes"]);
-        assert_eq!([format(7_300), format(200_000)], ["2 hours", "2 days"]);
         assert_eq!(
             format_timestamp(Duration::from_secs(1_800_000_000)),
             "2027-01-15 at 08:00:00 UTC"

@@ -1,8 +1,6 @@
 //! Verification of passwords, and names of users and groups, by Samba's winbind. Its programs
 //! `ntlm_auth` and `wbinfo` are run, which query a domain controller.
 
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +9,8 @@ use holdfast_proto::auth::pac::{GroupMembership, LogonInformation};
 use holdfast_proto::crypto::Key128;
 use holdfast_proto::rpc::lsarpc::SidUse;
 use holdfast_proto::types::Sid;
+use holdfast_system::input::printable;
+use holdfast_system::program::{Finished, Program};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -25,9 +25,9 @@ use super::domain_passwords::{
 const LOGONS_MAX: usize = 4;
 /// The most name lookups that wait for winbind at the same time.
 const LOOKUPS_MAX: usize = 4;
-/// How long a program may run, in seconds. On a busy host, winbind needs several seconds to connect
+/// How long a program may run. On a busy host, winbind needs several seconds to connect
 /// to a controller.
-const PROGRAM_TIMEOUT_SECONDS: &str = "15";
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the separator that winbind has reported is used.
 const SEPARATOR_TTL: Duration = Duration::from_secs(60);
 /// What `wbinfo` prints if it cannot connect to winbind, or to its privileged socket.
@@ -70,7 +70,7 @@ impl WinbindSeparator {
         if let Some((separator, _)) = cached.filter(|(_, at)| at.elapsed() < SEPARATOR_TTL) {
             return Ok(separator);
         }
-        let output = run("wbinfo", &["--separator".to_owned()], "")?;
+        let output = run("wbinfo", "--separator", "")?;
         let separator = output
             .chars()
             .next()
@@ -107,7 +107,7 @@ impl DomainPasswordVerifier for WinbindClient {
 
     async fn domain(&self) -> Result<String, DomainServiceError> {
         run_blocking(&self.lookups, || {
-            let name = run("wbinfo", &["--own-domain".to_owned()], "")?.trim().to_owned();
+            let name = run("wbinfo", "--own-domain", "")?.trim().to_owned();
             if name.is_empty() {
                 return Err(DomainServiceError::new("winbind is in no domain"));
             }
@@ -146,10 +146,10 @@ impl DomainDirectory for WinbindClient {
 /// Checks what the verification of a password needs from a running winbind: access to its
 /// privileged socket, and an account that a domain controller accepts.
 fn check_secret() -> Result<(), DomainServiceError> {
-    let output = run_with_timeout("wbinfo", &["--check-secret".to_owned()], "")?;
+    let output = finish("wbinfo", "--check-secret", "")?;
     if output.status.success() {
         Ok(())
-    } else if String::from_utf8_lossy(&output.stderr).contains(NOT_AVAILABLE) {
+    } else if output.stderr.contains(NOT_AVAILABLE) {
         Err(DomainServiceError::new(format!(
             "this node may not use winbind's privileged socket: {PRIVILEGED_GROUP_REMEDY}"
         )))
@@ -176,7 +176,7 @@ async fn run_blocking<T: Send + 'static>(
 
 /// Runs `wbinfo` with one option, and returns its output.
 fn wbinfo(option: &str, argument: &str) -> Result<String, DomainServiceError> {
-    run("wbinfo", &[format!("{option}={argument}")], "")
+    run("wbinfo", &format!("{option}={argument}"), "")
 }
 
 fn first_word(output: &str) -> String {
@@ -189,46 +189,28 @@ fn sids(output: &str) -> impl Iterator<Item = Sid> + '_ {
 }
 
 /// Runs a program that must succeed, and returns its output.
-fn run(program: &str, arguments: &[String], input: &str) -> Result<String, DomainServiceError> {
-    let output = run_with_timeout(program, arguments, input)?;
-    if !output.status.success() {
-        return Err(DomainServiceError::new(describe_failure(program, &output)));
+fn run(program: &str, argument: &str, input: &str) -> Result<String, DomainServiceError> {
+    let finished = finish(program, argument, input)?;
+    if !finished.status.success() {
+        return Err(DomainServiceError::new(describe_failure(program, &finished)));
     }
-    String::from_utf8(output.stdout)
-        .map_err(|_| DomainServiceError::new(format!("{program}: not UTF-8")))
+    // Different names must not become one.
+    if finished.stdout.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(DomainServiceError::new(format!("{program}: not UTF-8")));
+    }
+    Ok(finished.stdout)
 }
 
-/// Runs a program. Arguments are never read by a shell.
-fn run_with_timeout(
-    program: &str,
-    arguments: &[String],
-    input: &str,
-) -> Result<Output, DomainServiceError> {
-    let mut child = Command::new("timeout")
-        .args([PROGRAM_TIMEOUT_SECONDS, program])
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| DomainServiceError::new(format!("{program} cannot be run: {error}")))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        stdin
-            .write_all(input.as_bytes())
-            .map_err(|error| DomainServiceError::new(format!("{program}: {error}")))?;
-    }
-    child.wait_with_output().map_err(|error| DomainServiceError::new(format!("{program}: {error}")))
+fn finish(program: &str, argument: &str, input: &str) -> Result<Finished, DomainServiceError> {
+    let program =
+        Program::of_user(program, "winbind", &[argument]).time_limit(Some(PROGRAM_TIMEOUT));
+    let finished = program.input(input.as_bytes()).and_then(|mut program| program.finish());
+    finished.map_err(|error| DomainServiceError::new(printable(&error.0)))
 }
 
-/// Why a program has failed.
-fn describe_failure(program: &str, output: &Output) -> String {
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let why = match output.status.code() {
-        Some(124) => "it had to be killed",
-        Some(126 | 127) => "it cannot be run; install the package winbind",
-        _ => stderr.lines().next_back().unwrap_or("it has failed"),
-    };
-    format!("{program}: {}", why.escape_debug())
+fn describe_failure(program: &str, finished: &Finished) -> String {
+    let reason = finished.stderr.lines().next_back().unwrap_or("it has failed");
+    format!("{program}: {}", reason.escape_debug())
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -249,7 +231,7 @@ fn password_key(request: &PasswordRequest) -> Result<Key128, DomainServiceError>
         hex(challenge),
         hex(response)
     );
-    let output = run("ntlm_auth", &["--helper-protocol=ntlm-server-1".to_owned()], &input)?;
+    let output = run("ntlm_auth", "--helper-protocol=ntlm-server-1", &input)?;
     parse_session_key(&output)
 }
 

@@ -24,15 +24,17 @@ use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::SessionId;
+use holdfast_system::duration::parse_duration_or_seconds;
+use holdfast_system::size;
 use holdfast_terminal::share_address::{self, ShareAddress};
 use holdfast_terminal::stop_signal::StopToken;
-use holdfast_terminal::{CommandResult, argument_values, json, password};
+use holdfast_terminal::{CommandResult, json, password};
 use tokio::time::{Instant, sleep};
-use work_directory::WorkDirectory;
 
 use client::{BenchClient, LogonSettings, RequestError, new_guid};
 use measurement::{BenchContext, Measurement, MeasurementError, MeasurementResult};
 use progress::ProgressLine;
+use work_directory::WorkDirectory;
 
 pub const LONG_ABOUT: &str = "Measure how fast a share is, on this cluster or any other SMB 3 server.\n\n\
     Clients in this program log on, work on the share at the same time, and measure rates and latencies. They work in \
@@ -125,30 +127,23 @@ impl BenchArguments {
 }
 
 fn parse_duration(text: &str) -> anyhow::Result<Duration> {
-    let decimal = text.strip_suffix('s').unwrap_or(text).parse::<f64>().ok();
-    let seconds = match decimal {
-        Some(seconds) => seconds,
-        None => argument_values::parse_seconds(text)? as f64,
-    };
-    match DURATION_SECONDS.contains(&seconds) {
-        true => Ok(Duration::from_secs_f64(seconds)),
-        false => Err(anyhow!(
+    let time = parse_duration_or_seconds(text)
+        .filter(|time| DURATION_SECONDS.contains(&time.as_secs_f64()));
+    time.ok_or_else(|| {
+        anyhow!(
             "write a time from {} to {} seconds",
             DURATION_SECONDS.start(),
             DURATION_SECONDS.end()
-        )),
-    }
+        )
+    })
 }
 
 /// Parses a size: `65536`, `64k` or `1m`. Returns bytes.
 fn parse_size(text: &str) -> anyhow::Result<u32> {
-    let lower = text.to_ascii_lowercase();
-    let (number, unit) = match (lower.strip_suffix('k'), lower.strip_suffix('m')) {
-        (Some(number), _) => (number, 1 << 10),
-        (_, Some(number)) => (number, 1 << 20),
-        _ => (lower.as_str(), 1),
-    };
-    let bytes = number.parse::<u32>().ok().and_then(|number| number.checked_mul(unit));
+    // Requests are measured in powers of two, so `k` and `m` stand for KiB and MiB.
+    let binary = if text.ends_with(['k', 'K', 'm', 'M']) { "iB" } else { "" };
+    let bytes =
+        size::parse_size(&format!("{text}{binary}")).ok().and_then(|bytes| bytes.try_into().ok());
     bytes
         .filter(|bytes| IO_SIZE_BYTES.contains(bytes))
         .ok_or_else(|| anyhow!("write a size from 1k to 8m, such as 64k"))

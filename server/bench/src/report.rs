@@ -6,6 +6,7 @@ use holdfast_client::ShareSession;
 use holdfast_proto::crypto::{Cipher, SigningAlgorithm};
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::types::Dialect;
+use holdfast_system::size::format_bytes;
 use holdfast_terminal::json;
 use serde_json::{Value, json};
 
@@ -37,17 +38,9 @@ pub fn format_header(bench: &BenchContext, logon: &ShareSession) -> String {
         bench.account.share,
         bench.client_count,
         bench.duration.as_secs_f64(),
-        format_size(bench.io_size),
+        format_bytes(bench.io_size.into()),
         bench.file_count,
     )
-}
-
-fn format_size(size: u32) -> String {
-    match size {
-        _ if size.is_multiple_of(1 << 20) => format!("{} MiB", size >> 20),
-        _ if size.is_multiple_of(1 << 10) => format!("{} KiB", size >> 10),
-        _ => format!("{size} bytes"),
-    }
 }
 
 /// A measurement as a line of the table.

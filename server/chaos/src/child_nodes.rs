@@ -9,8 +9,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_admin::pb;
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_host::fence::{ProcessHandle, Signal};
 use holdfast_proto::types::NodeId;
+use holdfast_system::process::{ProcessHandle, Signal};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use holdfast_proto::types::NodeId;
+use holdfast_system::duration::format_seconds;
 use quick_xml::escape::escape;
 
 use super::fault::Fault;
@@ -219,12 +220,6 @@ pub fn outage_html(events: &[TimelineEntry]) -> String {
         format!("<p class=\"figure\">{} <small>without service</small></p>\n", format_seconds(time))
     };
     outage(events).map(figure).unwrap_or_default()
-}
-
-/// A time with one or two decimals.
-pub fn format_seconds(time: Duration) -> String {
-    let seconds = time.as_secs_f64();
-    if seconds < 1.0 { format!("{seconds:.2} s") } else { format!("{seconds:.1} s") }
 }
 
 #[cfg(test)]

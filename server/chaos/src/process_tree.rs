@@ -12,7 +12,7 @@ use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_host::fence::{ProcessHandle, Signal};
+use holdfast_system::process::{ProcessHandle, Signal};
 use rustix::process::{Pid, kill_process_group};
 use tokio::time::{sleep, timeout};
 

@@ -4,9 +4,9 @@ use std::io;
 
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::{FenceContext, fence_trial_client};
+use holdfast_system::duration::format_millis;
 
 use super::DoctorFinding;
-use super::finding::format_millis;
 
 /// One finding for each volume that has this fence.
 pub async fn examine(config: &NodeConfig) -> Vec<DoctorFinding> {

@@ -5,9 +5,10 @@
 use std::time::Duration;
 
 use holdfast_node::ports::Clock;
+use holdfast_system::duration::format_millis;
 use tokio::time::{Instant, sleep};
 
-use super::finding::{DoctorFinding, format_millis};
+use super::finding::DoctorFinding;
 
 /// How long the clocks are watched.
 const SAMPLE_DURATION: Duration = Duration::from_millis(100);

@@ -84,36 +84,8 @@ pub fn worst_severity(findings: &[DoctorFinding]) -> Severity {
     findings.iter().map(|finding| finding.level).max().unwrap_or(Severity::Ok)
 }
 
-/// A duration for operators, such as "3.9 ms".
-pub fn format_millis(time: std::time::Duration) -> String {
-    let value = time.as_secs_f64() * 1000.0;
-    match value {
-        short if short < 0.1 => format!("{short:.3} ms"),
-        short if short < 10.0 => format!("{short:.1} ms"),
-        long => format!("{long:.0} ms"),
-    }
-}
-
-/// A size for operators, such as "1.5 GiB".
-pub fn format_bytes(size: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    let mut value = size as f64 / 1024.0;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if value < 10.0 {
-        format!("{value:.1} {}", UNITS[unit])
-    } else {
-        format!("{value:.0} {}", UNITS[unit])
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -125,15 +97,5 @@ mod tests {
             worst_severity(&[good.clone().fail("b", "c"), good.warn("b", "c")]),
             Severity::Fail
         );
-    }
-
-    #[test]
-    fn times_and_sizes_are_short() {
-        assert_eq!(format_millis(Duration::from_micros(12)), "0.012 ms");
-        assert_eq!(format_millis(Duration::from_micros(3_940)), "3.9 ms");
-        assert_eq!(format_millis(Duration::from_millis(1_500)), "1500 ms");
-        assert_eq!(format_bytes(64 << 20), "64 MiB");
-        assert_eq!(format_bytes(3 << 29), "1.5 GiB");
-        assert_eq!(format_bytes(512), "0.5 KiB");
     }
 }

@@ -33,4 +33,4 @@ pub mod sync;
 pub mod testing;
 
 pub use coherence::ExaminationSides;
-pub use finding::{DoctorFinding, Severity, format_bytes, worst_severity};
+pub use finding::{DoctorFinding, Severity, worst_severity};

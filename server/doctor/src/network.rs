@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use holdfast_node::ports::{Clock, Cluster, PeerReply, PeerRequest};
 use holdfast_proto::types::NodeId;
+use holdfast_system::duration::format_millis;
 use tokio::time::Instant;
 
-use super::finding::{DoctorFinding, format_millis};
+use super::finding::DoctorFinding;
 use super::peer_requests;
 
 /// Number of requests to each node, one after the other.

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_proto::types::NodeId;
+use holdfast_system::duration::format_millis;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::finding::{DoctorFinding, format_millis};
+use super::finding::DoctorFinding;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 

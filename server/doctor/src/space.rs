@@ -1,6 +1,8 @@
 //! Evaluates the free space on disks.
 
-use super::finding::{DoctorFinding, format_bytes};
+use holdfast_system::size::format_bytes;
+
+use super::finding::DoctorFinding;
 
 /// With less free space a node refuses new opens and locks, and hands leadership over.
 const LOG_FREE_MIN: u64 = 64 << 20;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::Disk;
 use holdfast_node::ports::Clock;
+use holdfast_system::duration::format_millis;
 
-use super::finding::{DoctorFinding, format_millis};
+use super::finding::DoctorFinding;
 
 /// Number of bytes that one sync covers.
 const BLOCK: usize = 4096;

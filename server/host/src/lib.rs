@@ -1,4 +1,4 @@
-//! Everything that a node uses of its machine: random numbers, processes, its data
+//! Everything that a node uses of its machine: random numbers, its data
 //! directory, certificates, fencing, mounts, the audit log and the network interface of floating addresses.
 
 pub mod addresses;
@@ -19,10 +19,6 @@ pub mod notification;
 #[cfg(not(madsim))]
 pub mod own_address;
 pub mod own_process;
-#[cfg(not(madsim))]
-pub mod process;
-#[cfg(not(madsim))]
-mod program;
 pub mod random;
 #[cfg(not(madsim))]
 pub mod snapshot_command;

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
-use crate::config::{FenceCommand, MaintenanceSettings};
-use crate::program::{self, Termination};
+use holdfast_system::program::ExternalCommand;
+use holdfast_system::program::supervised::{self, Termination};
+
+use crate::config::MaintenanceSettings;
+use crate::config::external_command;
 
 /// Where every mail system puts this program (Linux Standard Base).
 pub const SENDMAIL: &str = "/usr/sbin/sendmail";
@@ -45,7 +48,7 @@ impl Notification {
         }
         // -oi: a line with a dot does not end the mail.
         let options = ["-oi", "--"].map(str::to_owned);
-        let command = FenceCommand {
+        let command = ExternalCommand {
             program: SENDMAIL.into(),
             arguments: [&options, recipients].concat(),
             timeout: MaintenanceSettings::DELIVERY_TIMEOUT,
@@ -83,16 +86,16 @@ impl Notification {
 }
 
 async fn run(
-    command: &FenceCommand,
+    command: &ExternalCommand,
     environment: &[(&str, String)],
     input: &str,
 ) -> Result<(), String> {
     let checked = match rustix::process::geteuid().is_root() {
-        true => command.check_program_for_root(),
-        false => command.check_program(),
+        true => external_command::check_program_for_root(&command.program),
+        false => external_command::check_program(&command.program),
     };
     checked.map_err(|problem| problem.to_string())?;
-    match program::hand_over(command, environment, input.as_bytes()).await {
+    match supervised::hand_over(command, environment, input.as_bytes()).await {
         (Termination::Exited(0), _) => Ok(()),
         (termination, output) => {
             Err(format!("{}: {termination}; output: \"{output}\"", command.program.display()))

@@ -3,22 +3,22 @@
 use std::path::PathBuf;
 
 use async_trait::async_trait;
+use holdfast_system::program::ExternalCommand;
+use holdfast_system::program::supervised::{self, Termination};
 use holdfast_vfs::{SnapshotAccess, SnapshotError, SnapshotProgram, VolumePath};
 
-use crate::config::FenceCommand;
-use crate::program::{self, Termination};
+use crate::config::external_command;
 
 #[derive(Debug)]
 pub struct SnapshotCommand {
-    pub command: FenceCommand,
+    pub command: ExternalCommand,
     /// The root of the volume on this host.
     pub volume: PathBuf,
 }
 
 impl SnapshotCommand {
     async fn run(&self, action: &str, directory: &VolumePath) -> Result<(), SnapshotError> {
-        self.command
-            .check_program()
+        external_command::check_program(&self.command.program)
             .map_err(|problem| SnapshotError::Command(problem.to_string()))?;
         let environment = [
             ("HOLDFAST_SNAPSHOT_ACTION", action.to_owned()),
@@ -29,7 +29,7 @@ impl SnapshotCommand {
             ("HOLDFAST_SNAPSHOT_PATH", self.volume.join(directory.as_str()).display().to_string()),
             ("HOLDFAST_VOLUME_PATH", self.volume.display().to_string()),
         ];
-        match program::run(&self.command, &environment).await {
+        match supervised::run(&self.command, &environment).await {
             (Termination::Exited(0), _) => Ok(()),
             (termination, output) => {
                 Err(SnapshotError::Command(format!("{termination}: {output}")))

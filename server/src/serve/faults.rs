@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_host::fence::{
-    FenceEvidence, FenceHistory, FenceRecord, ProcessHandle, Signal, process_start_time,
-};
+use holdfast_host::fence::{FenceEvidence, FenceHistory, FenceRecord};
 use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
+use holdfast_system::process::{ProcessHandle, Signal, process_start_time};
 use holdfast_terminal::{CommandResult, block_on};
 use rustix::process::{getpid, kill_process};
 use tokio::time::{sleep, timeout};

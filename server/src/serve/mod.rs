@@ -7,14 +7,13 @@
 mod assembly;
 mod faults;
 mod generation_file;
-mod journal;
 mod listen_address;
 mod moving_volumes;
 mod ownership;
 mod process;
 mod readmission;
 mod storage;
-pub(crate) mod systemd;
+mod systemd;
 mod token_revocation;
 mod watchdog_device;
 
@@ -36,14 +35,15 @@ use holdfast_host::data_directory::{
 use holdfast_host::fence::declared_watchdog_seconds;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::VolumeId;
+use holdfast_system::service_manager;
 use holdfast_terminal::CommandResult;
+use holdfast_terminal::log::log_to_stderr;
 use holdfast_terminal::node_selector::ConfigFileArgument;
 use holdfast_vfs::local::BLOCKING_THREADS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
 
 use assembly::ShutdownReason;
 pub use faults::{FreezeArguments, freeze_process};
-pub use process::log_to_stderr;
 
 /// systemd restarts the node at once, which speeds up a failover. A node that cannot start must not
 /// flood the journal.
@@ -71,7 +71,7 @@ pub fn run(arguments: ServeArguments) -> ExitCode {
     let started_at = HostClock.boot();
     let Err(error) = run_node(arguments) else { return ExitCode::SUCCESS };
     eprintln!("holdfast: {error}");
-    if !systemd::is_service() {
+    if !service_manager::is_service() {
         return ExitCode::FAILURE;
     }
     if is_permanent(&error) {
@@ -90,7 +90,7 @@ fn run_node(arguments: ServeArguments) -> CommandResult {
     if let Some(parent) = arguments.parent {
         process::exit_with_parent(parent)?;
     }
-    process::log_to_stderr();
+    log_to_stderr();
     let config = arguments.config.load()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

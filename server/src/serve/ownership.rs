@@ -4,10 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_host::data_directory::DataDirectory;
+use holdfast_system::service_manager;
+use holdfast_terminal::node_account::{NodeAccount, is_denied};
 use rustix::fs::Access;
-
-use super::systemd;
-use crate::node_account::{NodeAccount, is_denied};
 
 /// Why this process must not run the node.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +31,7 @@ pub enum OwnershipError {
 pub fn check(directory: &DataDirectory) -> Result<(), OwnershipError> {
     let account = NodeAccount::of(directory);
     // A unit with User=root is the administrator's decision, and holds for every start.
-    if account.is_below_this_process() && !systemd::is_service() {
+    if account.is_below_this_process() && !service_manager::is_service() {
         let directory = directory.path().to_owned();
         return Err(OwnershipError::StartedAsRoot { directory, account: account.to_string() });
     }

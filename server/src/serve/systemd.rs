@@ -1,25 +1,19 @@
 //! Notifies systemd, or another service manager, of readiness, liveness and shutdown
 //! (`sd_notify(3)`).
 
-use std::env;
-use std::ffi::OsStr;
-use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_admin::AdminService;
+use holdfast_admin::health::{Health, HealthState, assess, has_quorum};
 use holdfast_admin::pb;
 use holdfast_admin::pb::admin_server::Admin;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
+use holdfast_system::service_manager::{NotifySocket, watchdog_timeout};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Request;
-
-use crate::health;
 
 /// How often the status line of a node that serves is renewed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,41 +26,6 @@ const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 /// How long a stopping node keeps extending its timeout. After that, systemd's own timeout applies.
 const STOP_DURATION_MAX: Duration = Duration::from_secs(300);
 
-/// True if a service manager has started this process, and waits for its notifications.
-pub fn is_service() -> bool {
-    env::var_os("NOTIFY_SOCKET").is_some()
-}
-
-/// The socket on which the service manager receives messages.
-struct NotifySocket {
-    socket: UnixDatagram,
-    address: SocketAddr,
-}
-
-impl NotifySocket {
-    /// `name` is the value of `$NOTIFY_SOCKET`: a path, or an abstract name after an `@`.
-    fn open(name: &OsStr) -> io::Result<NotifySocket> {
-        let address = match name.as_bytes() {
-            [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
-            [b'/', ..] => SocketAddr::from_pathname(name)?,
-            _ => return Err(io::Error::other("neither a path nor an abstract name")),
-        };
-        let socket = UnixDatagram::unbound()?;
-        // A service manager that does not read must not stop the node.
-        socket.set_nonblocking(true)?;
-        Ok(NotifySocket { socket, address })
-    }
-
-    /// False if the message was not sent.
-    fn send(&self, message: &str) -> bool {
-        let sent = self.socket.send_to_addr(message.as_bytes(), &self.address);
-        if let Err(error) = &sent {
-            tracing::debug!(%error, "the service manager does not receive messages");
-        }
-        sent.is_ok()
-    }
-}
-
 /// Sends notifications to the service manager, if there is one.
 #[derive(Clone, Default)]
 pub struct SystemdNotifier {
@@ -76,16 +35,8 @@ pub struct SystemdNotifier {
 }
 
 impl SystemdNotifier {
-    /// Finds the service manager by `$NOTIFY_SOCKET`.
     pub fn from_environment() -> SystemdNotifier {
-        let socket =
-            env::var_os("NOTIFY_SOCKET").and_then(|name| match NotifySocket::open(&name) {
-                Ok(socket) => Some(Arc::new(socket)),
-                Err(error) => {
-                    tracing::warn!(?name, %error, "NOTIFY_SOCKET cannot be used");
-                    None
-                }
-            });
+        let socket = NotifySocket::from_environment().map(Arc::new);
         SystemdNotifier { socket, ..SystemdNotifier::default() }
     }
 
@@ -99,29 +50,12 @@ impl SystemdNotifier {
         tokio::spawn(report_state(socket.clone(), admin.clone(), self.stop_requested_at.clone()));
     }
 
-    /// For a service other than the node, whose readiness `start` reports.
-    pub fn notify_ready(&self) {
-        if let Some(socket) = &self.socket {
-            socket.send("READY=1");
-        }
-    }
-
     /// Reports that the node starts to drain and will then exit.
     pub fn notify_stopping(&self) {
         let Some(socket) = &self.socket else { return };
         let _ = self.stop_requested_at.set(Instant::now());
         socket.send("STOPPING=1\nSTATUS=Hands its clients over to other nodes, then ends");
     }
-}
-
-/// The service manager's watchdog timeout for this process. None if it is disabled.
-fn watchdog_timeout() -> Option<Duration> {
-    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
-    let is_for_this_process =
-        number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
-    number("WATCHDOG_USEC")
-        .filter(|micros| is_for_this_process && *micros > 0)
-        .map(Duration::from_micros)
 }
 
 /// Sends a keep-alive in each interval in which both runtimes have run a task.
@@ -147,7 +81,7 @@ async fn report_state(
     let mut last_summary = String::new();
     loop {
         let status = admin.status(Request::new(pb::StatusRequest {})).await;
-        let status = status.map(|status| health::summarize(status.get_ref(), HostClock.wall()));
+        let status = status.map(|status| summarize(status.get_ref(), HostClock.wall()));
         let (is_up, summary) = status.unwrap_or_else(|error| (false, error.message().to_owned()));
         if let Some(since) = stopping.get() {
             return extend_stop_timeout(&socket, *since).await;
@@ -193,6 +127,26 @@ fn extend_timeout_message() -> String {
     format!("EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros())
 }
 
+/// Whether the node is up, and a one-line summary. `now` is the time since the Unix epoch.
+fn summarize(status: &pb::StatusReply, now: Duration) -> (bool, String) {
+    let node = status.node;
+    let activity = match status {
+        pb::StatusReply { arbiter: true, .. } => "Votes",
+        pb::StatusReply { standby: true, .. } => "Stands by",
+        _ => "Serves clients",
+    };
+    let Health { state, findings, .. } = assess(status, now);
+    match state {
+        // The start of an arbiter is complete when it votes, even if the servers have a problem.
+        HealthState::Down => (status.arbiter && has_quorum(status), findings.join("; ")),
+        HealthState::NeedsAttention => (
+            true,
+            format!("{activity} as node {node}, but needs attention: {}", findings.join("; ")),
+        ),
+        HealthState::Good => (true, format!("{activity} as node {node}")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::net::UnixDatagram;
@@ -209,21 +163,11 @@ mod tests {
     }
 
     #[test]
-    fn messages_reach_path_and_abstract_sockets() {
-        let scratch = TempDir::new().unwrap();
-        let path = scratch.path().join("notify");
-        let receiver = UnixDatagram::bind(&path).unwrap();
-        assert!(NotifySocket::open(path.as_os_str()).unwrap().send("READY=1"));
-        assert_eq!(received(&receiver), "READY=1");
-
-        let name = format!("holdfast-test-{}", std::process::id());
-        let address = SocketAddr::from_abstract_name(&name).unwrap();
-        let receiver = UnixDatagram::bind_addr(&address).unwrap();
-        assert!(NotifySocket::open(OsStr::new(&format!("@{name}"))).unwrap().send("STOPPING=1"));
-        assert_eq!(received(&receiver), "STOPPING=1");
-        drop(receiver);
-        assert!(!NotifySocket::open(OsStr::new(&format!("@{name}"))).unwrap().send("WATCHDOG=1"));
-        assert!(NotifySocket::open(OsStr::new("vsock:2:1234")).is_err());
+    fn an_arbiter_is_up_during_an_outage_of_the_servers() {
+        let nodes = vec![pb::Node { id: 3, role: "arbiter".to_owned(), ..Default::default() }];
+        let status =
+            pb::StatusReply { node: 3, leader: 3, arbiter: true, nodes, ..Default::default() };
+        assert_eq!(summarize(&status, Duration::ZERO), (true, "no node serves clients".to_owned()));
     }
 
     #[test]

@@ -5,15 +5,17 @@ use std::ops::RangeInclusive;
 
 use anyhow::anyhow;
 use holdfast_cluster::peer_address::PeerAddress;
+use holdfast_proto::types::Guid;
+use holdfast_system::duration::parse_duration_or_seconds;
 
 /// Valid range of the time for which a persistent handle waits for its client, in seconds.
 const CA_TIMEOUT_SECONDS: RangeInclusive<u64> = 1..=300;
 
 /// Parses a time in seconds: `60`, `90s`, `5m`, `1h` or `1m30s`.
 pub fn parse_seconds(text: &str) -> anyhow::Result<u64> {
-    let with_units =
-        || holdfast_system::duration::parse_duration(text).filter(|time| time.subsec_nanos() == 0);
-    let parsed = text.parse::<u64>().ok().or_else(|| with_units().map(|time| time.as_secs()));
+    let parsed = parse_duration_or_seconds(text)
+        .filter(|time| time.subsec_nanos() == 0)
+        .map(|time| time.as_secs());
     parsed.ok_or_else(|| anyhow!("write seconds, such as 60, or a time such as 90s, 5m or 1h"))
 }
 
@@ -108,6 +110,30 @@ pub fn parse_hours(text: &str) -> anyhow::Result<u32> {
     parsed
         .filter(|hours| (1..=720).contains(hours))
         .ok_or_else(|| anyhow!("write a number of hours from 1 to 720"))
+}
+
+pub fn parse_cluster_id(text: &str) -> anyhow::Result<Guid> {
+    text.parse().map_err(|_| {
+        anyhow!("not a cluster's id; it looks like 01234567-89ab-4cde-8f01-23456789abcd")
+    })
+}
+
+/// Checks a cluster's name. The part before the first dot is the NetBIOS name, and the whole is the
+/// DNS name.
+pub fn parse_cluster_name(text: &str) -> anyhow::Result<String> {
+    let label_fits = |label: &str, length_max: usize| {
+        let letter = |c: char| c.is_ascii_alphanumeric() || c == '-';
+        !label.is_empty() && label.len() <= length_max && label.chars().all(letter)
+    };
+    let mut labels = text.split('.');
+    let netbios_fits = labels.next().is_some_and(|label| label_fits(label, 15));
+    if netbios_fits && labels.all(|label| label_fits(label, 63)) && text.len() <= 255 {
+        return Ok(text.to_owned());
+    }
+    Err(anyhow!(
+        "a name has letters, digits and hyphens, and dots between its parts, of which the first \
+         has at most 15 characters"
+    ))
 }
 
 #[cfg(test)]

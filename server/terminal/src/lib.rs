@@ -3,10 +3,15 @@
 pub mod argument_values;
 pub mod confirmation;
 pub mod fence_wait;
+mod journal;
 pub mod json;
+pub mod listing;
+pub mod log;
+pub mod node_account;
 pub mod node_selector;
 pub mod password;
 pub mod plural;
+pub mod progress_poller;
 pub mod share_address;
 pub mod stop_signal;
 

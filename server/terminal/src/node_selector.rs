@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
-use holdfast_admin::{AdminClient, format_age};
+use holdfast_admin::AdminClient;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::VolumeId;
+use holdfast_system::duration::format_age;
 
 use super::CommandResult;
 

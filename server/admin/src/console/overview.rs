@@ -1,6 +1,6 @@
 //! Nodes, storage and addresses, as the console shows them.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
@@ -9,13 +9,17 @@ use holdfast_system::input::printable;
 use serde_json::{Value, json};
 
 use super::tables::TableRow;
-use crate::health::{self, QuorumMargin};
+use crate::health::{self, Problem, QuorumMargin, Topic};
 use crate::pb::{self, node::Standing};
 
 pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
-    let nodes: Vec<TableRow> = status.nodes.iter().map(|node| node_row(status, node)).collect();
-    let addresses: Vec<TableRow> = status.addresses.iter().map(address_row).collect();
     let verdict = health::assess(status, HostClock.wall());
+    let further_volumes: Vec<Problem> = health::missing_volumes(status).skip(1).collect();
+    let problems: Vec<&Problem> = verdict.problems.iter().chain(&further_volumes).collect();
+    let nodes: Vec<TableRow> =
+        status.nodes.iter().map(|node| node_row(status, node, &problems)).collect();
+    let addresses: Vec<TableRow> =
+        status.addresses.iter().map(|address| address_row(address, &problems)).collect();
     let findings = match verdict.findings.as_slice() {
         // The headline has said it already.
         [_] => String::new(),
@@ -30,12 +34,18 @@ pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
         "voters": QuorumMargin::of(status).map(|it| format!("Voters: {}", it.summary())).unwrap_or_default(),
         "is_outdated": !health::has_quorum(status),
         "nodes": nodes,
-        "volumes": volume_rows(status, state),
+        "volumes": volume_rows(status, state, &problems),
         "addresses": addresses,
     })
 }
 
-fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
+/// Cause and remedy of the problems that belong to one row.
+fn advice_about(problems: &[&Problem], is_of_row: impl Fn(&Topic) -> bool) -> Vec<String> {
+    let own = problems.iter().filter(|problem| is_of_row(&problem.topic));
+    own.map(|problem| printable(&problem.advice)).collect()
+}
+
+fn node_row(status: &pb::StatusReply, node: &pb::Node, problems: &[&Problem]) -> TableRow {
     let (state, action) = match node.standing() {
         _ if node.role == "arbiter" => ("arbiter", None),
         _ if node.role == "removed" => ("removed", None),
@@ -48,32 +58,10 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
         Standing::Unknown if node.incarnation == 0 => ("not joined", None),
         Standing::Unknown => ("unknown", None),
     };
-    let mut problems = node.troubles.clone();
-    if health::is_absent(node) {
-        problems.push(if node.detail.is_empty() {
-            "it serves no clients".to_owned()
-        } else {
-            node.detail.clone()
-        });
+    let mut problems = advice_about(problems, |topic| topic.node() == Some(node.id));
+    if problems.is_empty() {
+        problems.extend(node.contact_problem(HostClock.wall()));
     }
-    problems.extend(node.contact_problem(HostClock.wall()));
-    problems
-        .extend(node.broken_links.iter().map(|other| format!("it does not reach node {other}")));
-    if status.outdated_nodes.contains(&node.id) {
-        problems.push("it runs an older version than other nodes".to_owned());
-    }
-    let unreached = status.unreached.iter().filter(|peer| peer.node == node.id);
-    problems
-        .extend(unreached.map(|peer| format!("not reachable at {}: {}", peer.address, peer.why)));
-    let failures = status
-        .fencing_failures
-        .iter()
-        .filter(|failure| failure.node == node.id && node.standing() == Standing::Suspected);
-    problems.extend(
-        failures.map(|failure| {
-            format!("its files stay blocked, because fencing fails: {}", failure.why)
-        }),
-    );
     let leader = if node.id == status.leader { ", leader" } else { "" };
     // The log has neither a name nor an address for clients of a member that has never joined.
     let (title, address) = match node.name.as_str() {
@@ -95,45 +83,16 @@ fn program_version<'s>(status: &'s pb::StatusReply, node: &'s pb::Node) -> &'s s
     if node.id == status.node { &status.program } else { &node.program }
 }
 
-fn volume_rows(status: &pb::StatusReply, state: &ClusterState) -> Vec<TableRow> {
-    let mut problems: BTreeMap<u64, Vec<String>> =
-        state.shares().map(|share| (share.settings.volume.0, Vec::new())).collect();
-    let mut report =
-        |volume: u64, problem: String| problems.entry(volume).or_default().push(problem);
-    for node in &status.nodes {
-        for trouble in &node.volume_troubles {
-            report(
-                trouble.volume,
-                format!("{} on node {}: {}", trouble.state, node.id, trouble.why),
-            );
-        }
-    }
-    for missing in &status.missing_volumes {
-        report(missing.volume, format!("missing on node {}: {}", status.node, missing.why));
-    }
-    for unfit in &status.unfit_volumes {
-        report(unfit.volume, format!("not continuously available: {}", unfit.why));
-    }
-    for node in &status.nodes {
-        for condition in &node.volume_conditions {
-            if condition.is_full() {
-                report(condition.volume, format!("full on node {}", node.id));
-            }
-            if !condition.snapshot_failure.is_empty() {
-                let failure = &condition.snapshot_failure;
-                report(condition.volume, format!("snapshots fail on node {}: {failure}", node.id));
-            }
-            for path in condition.unreadable_entries.keys() {
-                let path = printable(path);
-                report(condition.volume, format!("node {} cannot read /{path}", node.id));
-            }
-        }
-    }
-    for moving in &status.moving_volumes {
-        let problem = Some(printable(&moving.problem)).filter(|problem| !problem.is_empty());
-        problems.entry(moving.volume).or_default().extend(problem);
-    }
-    let row = |(volume, problems): (u64, Vec<String>)| {
+fn volume_rows(
+    status: &pb::StatusReply,
+    state: &ClusterState,
+    problems: &[&Problem],
+) -> Vec<TableRow> {
+    let mut volumes: BTreeSet<u64> = state.shares().map(|share| share.settings.volume.0).collect();
+    volumes.extend(status.moving_volumes.iter().map(|moving| moving.volume));
+    volumes.extend(problems.iter().filter_map(|problem| problem.topic.volume()));
+    let row = |volume: u64| {
+        let problems = advice_about(problems, |topic| topic.volume() == Some(volume));
         let moving = status.moving_volumes.iter().find(|moving| moving.volume == volume);
         let shares = state.shares().filter(|share| share.settings.volume.0 == volume).count();
         let health = if problems.is_empty() { "healthy" } else { "degraded" };
@@ -141,14 +100,16 @@ fn volume_rows(status: &pb::StatusReply, state: &ClusterState) -> Vec<TableRow> 
         let cells = vec![format!("Volume {volume}"), health, shares.to_string()];
         TableRow { id: volume.to_string(), cells, problems, action: None }
     };
-    problems.into_iter().map(row).collect()
+    volumes.into_iter().map(row).collect()
 }
 
-fn address_row(address: &pb::Address) -> TableRow {
-    let (node, problems) = match address.node {
-        0 => ("none".to_owned(), vec!["no node has this address".to_owned()]),
-        node => (node.to_string(), Vec::new()),
+fn address_row(address: &pb::Address, problems: &[&Problem]) -> TableRow {
+    let node = match address.node {
+        0 => "none".to_owned(),
+        node => node.to_string(),
     };
+    let problems =
+        advice_about(problems, |topic| *topic == Topic::Address(address.address.clone()));
     let cells =
         vec![address.address.clone(), node, address.clients.to_string(), address.detail.clone()];
     TableRow { id: address.address.clone(), cells, problems, action: None }
@@ -186,7 +147,8 @@ mod tests {
         });
         let row = &page["nodes"][2];
         assert_eq!([&row["cells"][0], &row["cells"][2]], ["3", "192.0.2.3:14451"]);
-        assert_eq!(row["problems"][0], "no contact since this node started (refused)");
+        let problem = row["problems"][0].as_str().unwrap();
+        assert!(problem.contains(": no contact since this node started (refused)."), "{problem}");
         assert_eq!(page["health"], "WARNING");
     }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use holdfast_cluster::command::ShareSettings;
-use holdfast_doctor::format_bytes;
 use holdfast_node::Node;
+use holdfast_system::size::format_bytes;
 use holdfast_vfs::{DirectoryQuota, VfsError, VolumePath, VolumeStatistics};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use holdfast_doctor::format_bytes;
+use holdfast_system::size::format_bytes;
 
-use super::problems::{Problem, Urgency, with_full_stop};
+use super::problem::{Problem, Topic, Urgency, with_full_stop};
 use crate::pb;
 
 pub(super) fn problems(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
@@ -40,11 +40,12 @@ fn backup_problem(backup: &pb::Backup, now: Duration) -> Option<Problem> {
     } else {
         return None;
     };
-    Some(Problem { urgency: Urgency::Risk, finding, advice })
+    Some(Problem { topic: Topic::Backup(*volume), urgency: Urgency::Risk, finding, advice })
 }
 
 fn failed_delivery(node: u64, failure: &str) -> Problem {
     Problem {
+        topic: Topic::Notifications(node),
         urgency: Urgency::Risk,
         finding: format!("notifications of node {node} fail: {failure}"),
         advice: format!(
@@ -89,5 +90,5 @@ fn scrub_problem(scrub: &pb::Scrub) -> Option<Problem> {
             ),
         )
     };
-    Some(Problem { urgency, finding, advice })
+    Some(Problem { topic: Topic::Scrub(*volume), urgency, finding, advice })
 }

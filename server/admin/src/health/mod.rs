@@ -2,18 +2,17 @@
 //! the metrics all take it from here, so that they cannot disagree.
 
 mod maintenance;
+mod problem;
 mod problems;
 mod volumes;
 mod voters;
 
 use std::time::Duration;
 
-use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
-use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
-use holdfast_node::service::QUIC_PROBLEM_PREFIX;
 use holdfast_system::input::printable;
 
-pub use self::problems::Problem;
+pub use self::problem::{Problem, Topic};
+pub use self::problems::missing_volumes;
 pub use self::voters::{QuorumMargin, examine_voters};
 use crate::pb::{self, node::Standing};
 
@@ -108,34 +107,10 @@ pub fn quorum_problem(status: &pb::StatusReply) -> Option<String> {
     problem.filter(|_| problems::startup_obstacle(status).is_none()).map(|it| it.finding)
 }
 
-/// The problems that nodes report, by node id. The local node's are omitted because the status has
-/// more detailed fields, except for its fence, QUIC and the coherence of its volumes.
-pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &String)> {
-    let all = status.nodes.iter().flat_map(|node| node.troubles.iter().map(|it| (node.id, it)));
-    all.filter(|(node, trouble)| {
-        *node != status.node
-            || trouble.starts_with(FENCE_TROUBLE_PREFIX)
-            || trouble.starts_with(QUIC_PROBLEM_PREFIX)
-            || trouble.starts_with(COHERENCE_PROBLEM_PREFIX)
-    })
-}
-
 /// True for a member that should serve clients, and does not run or respond.
 pub fn is_absent(node: &pb::Node) -> bool {
     // An arbiter never joins, so it has no standing. Its contact shows whether it runs.
     !matches!(node.role.as_str(), "arbiter" | "removed") && node.standing() != Standing::Live
-}
-
-/// A volume that a node cannot serve, as a phrase that begins with its number.
-pub fn describe_volume_trouble(node: &pb::Node, trouble: &pb::VolumeTrouble) -> String {
-    format!("{} is {} on node {}: {}", trouble.volume, trouble.state, node.id, trouble.why)
-}
-
-/// Every volume that a node cannot serve, with that node.
-pub fn volume_troubles(
-    status: &pb::StatusReply,
-) -> impl Iterator<Item = (&pb::Node, &pb::VolumeTrouble)> {
-    status.nodes.iter().flat_map(|node| node.volume_troubles.iter().map(move |it| (node, it)))
 }
 
 #[cfg(test)]

@@ -6,43 +6,16 @@ use holdfast_cluster::command::VolumeTroubleKind;
 use holdfast_cluster::raft::version_barrier;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_host::fence::{FENCE_TROUBLE_PREFIX, missing};
+use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
+use holdfast_node::service::QUIC_PROBLEM_PREFIX;
 use holdfast_node::storage_health;
 
-use super::{
-    VoterCount, describe_volume_trouble, has_quorum, is_absent, maintenance, reported_troubles,
-    volume_troubles, volumes, voters,
-};
+use super::problem::{Problem, Topic, Urgency, with_full_stop};
+use super::{VoterCount, has_quorum, is_absent, maintenance, volumes, voters};
 use crate::moving_volumes::{cause_of, state};
 use crate::pb::{self, node::Standing};
 
 const RESUMES_AUTOMATICALLY: &str = "The node continues automatically once that is fixed.";
-
-/// The order in which administrators should look at problems. A cause comes before its symptoms.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Urgency {
-    /// Other nodes refuse this one, which looks like a lost quorum.
-    ExpiredCertificate,
-    /// This node cannot take part in the cluster.
-    Isolation,
-    /// No node serves a moving volume.
-    UnservedVolume,
-    /// This node cannot serve clients, for a known reason.
-    LocalFault,
-    NotServing,
-    FailedFence,
-    /// Another node does not serve, or clients can do less than usual.
-    Degradation,
-    /// Clients notice nothing yet.
-    Risk,
-}
-
-pub struct Problem {
-    pub(super) urgency: Urgency,
-    /// The phrase for `findings` in JSON and for `status --check`. Monitoring systems match these.
-    pub finding: String,
-    /// Cause and remedy, in sentences.
-    pub advice: String,
-}
 
 /// Why the node serves no clients, or has no quorum. None if it does its work.
 pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
@@ -59,12 +32,14 @@ pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
     }
     Some(if status.withdrawn {
         Problem {
+            topic: Topic::Node(node),
             urgency: Urgency::LocalFault,
             finding: format!("node {node} is drained: `holdfast node resume {node}`"),
             advice: drained_advice(node),
         }
     } else {
         Problem {
+            topic: Topic::Node(node),
             urgency: Urgency::NotServing,
             finding: format!("node {node} serves no clients"),
             advice: format!(
@@ -82,7 +57,7 @@ fn cluster_outage(status: &pb::StatusReply) -> Option<Problem> {
         |volume: &pb::MovingVolume| [state::ATTACHING, state::MOVING].contains(&&*volume.state);
     let is_up =
         status.nodes.iter().any(may_serve) || status.moving_volumes.iter().any(is_in_transit);
-    (!is_up).then(|| Problem {
+    (!is_up).then(|| Problem { topic: Topic::Cluster,
         urgency: Urgency::NotServing,
         finding: "no node serves clients".to_owned(),
         advice: "No node serves clients. Run `holdfast status` on the servers for the cause and the remedy."
@@ -101,23 +76,18 @@ pub(super) fn startup_obstacle(status: &pb::StatusReply) -> Option<Problem> {
     let urgency = Urgency::Isolation;
     if waits_for_update(status) {
         return Some(Problem {
+            topic: Topic::Cluster,
             urgency,
             finding: format!("node {node} waits for the update of other nodes"),
             advice: version_barrier::explain(node, &status.outdated_nodes),
         });
     }
-    if let Some(pb::MissingVolume { volume, why }) = status.missing_volumes.first() {
-        return Some(Problem {
-            urgency,
-            finding: format!("node {node} waits for volume {volume}: {why}"),
-            advice: format!(
-                "Node {node} waits for its storage, volume {volume}: {} {RESUMES_AUTOMATICALLY}",
-                with_full_stop(why)
-            ),
-        });
+    if let Some(problem) = missing_volumes(status).next() {
+        return Some(problem);
     }
     if status.waits_for_storage {
         return Some(Problem {
+            topic: Topic::Node(node),
             urgency,
             finding: format!("node {node} waits for its storage, which does not answer"),
             advice: format!(
@@ -125,11 +95,25 @@ pub(super) fn startup_obstacle(status: &pb::StatusReply) -> Option<Problem> {
             ),
         });
     }
-    status.waits_to_be_added.then(|| Problem {
+    status.waits_to_be_added.then(|| Problem { topic: Topic::Node(node),
         urgency,
         finding: format!("node {node} waits for `holdfast node add {node}`"),
         advice: format!(
             "Node {node} is not a cluster member yet. Run `holdfast node add {node}` on an existing node."
+        ),
+    })
+}
+
+/// The volumes for which a starting node waits. Its verdict names only the first one.
+pub fn missing_volumes(status: &pb::StatusReply) -> impl Iterator<Item = Problem> {
+    let node = status.node;
+    status.missing_volumes.iter().map(move |pb::MissingVolume { volume, why }| Problem {
+        topic: Topic::Volume(*volume),
+        urgency: Urgency::Isolation,
+        finding: format!("node {node} waits for volume {volume}: {why}"),
+        advice: format!(
+            "Node {node} waits for its storage, volume {volume}: {} {RESUMES_AUTOMATICALLY}",
+            with_full_stop(why)
         ),
     })
 }
@@ -163,14 +147,17 @@ pub(super) fn missing_quorum(status: &pb::StatusReply) -> Option<Problem> {
              `journalctl -u holdfast`."
         )
     };
-    Some(Problem { urgency: Urgency::Isolation, finding, advice })
+    Some(Problem { topic: Topic::Cluster, urgency: Urgency::Isolation, finding, advice })
 }
 
 /// The problems of all nodes that this status reports, except for the [`outage`].
 pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
     let mut problems = local_warnings(status, now);
-    let troubled = volume_troubles(status);
-    problems.extend(troubled.map(|(node, trouble)| troubled_volume(status, node, trouble)));
+    for node in &status.nodes {
+        problems.extend(
+            node.volume_troubles.iter().map(|trouble| troubled_volume(status, node, trouble)),
+        );
+    }
     problems.extend(status.moving_volumes.iter().filter_map(moving_volume));
     problems.extend(status.unfit_volumes.iter().map(unfit_volume));
     let others = status.nodes.iter().filter(|node| node.id != status.node);
@@ -182,13 +169,14 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems.extend(status.fencing_failures.iter().map(failed_fence));
     let unassigned = status.addresses.iter().filter(|address| address.node == 0);
     problems.extend(unassigned.map(|pb::Address { address, .. }| Problem {
+        topic: Topic::Address(address.clone()),
         urgency: Urgency::Degradation,
         finding: format!("no node has address {address}"),
         advice: format!(
             "No node serves the floating address {address}. `holdfast address list` shows why."
         ),
     }));
-    problems.extend(status.outdated_nodes.iter().map(|node| Problem {
+    problems.extend(status.outdated_nodes.iter().map(|node| Problem { topic: Topic::Update(*node),
         urgency: Urgency::Risk,
         finding: format!("node {node} runs an older program than others"),
         advice: format!(
@@ -200,7 +188,7 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
 
 fn local_warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
     let pb::StatusReply { node, log_trouble, listen_trouble, .. } = status;
-    let log = (!log_trouble.is_empty()).then(|| Problem {
+    let log = (!log_trouble.is_empty()).then(|| Problem { topic: Topic::Log(*node),
         urgency: Urgency::Degradation,
         finding: format!("log: {log_trouble}"),
         advice: format!(
@@ -208,7 +196,7 @@ fn local_warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
             with_full_stop(log_trouble)
         ),
     });
-    let listener = (!listen_trouble.is_empty()).then(|| Problem {
+    let listener = (!listen_trouble.is_empty()).then(|| Problem { topic: Topic::Listener(*node),
         urgency: Urgency::LocalFault,
         finding: format!("clients cannot connect to {listen_trouble}"),
         advice: format!(
@@ -217,12 +205,14 @@ fn local_warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
         ),
     });
     let certificate = ExpiringCertificate {
+        topic: Topic::Certificate(*node),
         valid_until_micros: status.certificate_until_micros,
         name: "certificate of this node",
         subject: format!("The certificate of node {node}"),
         remedy: "Renew it with `holdfast cluster certificates issue`.",
     };
     let authority = ExpiringCertificate {
+        topic: Topic::Authority,
         valid_until_micros: status.authority_until_micros,
         name: "authority of the certificates",
         subject: "The cluster's CA certificate".to_owned(),
@@ -235,6 +225,7 @@ fn local_warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
 }
 
 struct ExpiringCertificate {
+    topic: Topic,
     /// Since the Unix epoch. 0 for a node without certificates.
     valid_until_micros: u64,
     /// The certificate in a [`Problem::finding`].
@@ -246,7 +237,7 @@ struct ExpiringCertificate {
 
 impl ExpiringCertificate {
     fn problem(self, now: Duration) -> Option<Problem> {
-        let ExpiringCertificate { valid_until_micros, name, subject, remedy } = self;
+        let ExpiringCertificate { topic, valid_until_micros, name, subject, remedy } = self;
         let valid_until = Duration::from_micros(valid_until_micros);
         if valid_until.is_zero() || valid_until >= now + EXPIRY_WARNING_PERIOD {
             return None;
@@ -257,10 +248,10 @@ impl ExpiringCertificate {
             let advice = format!(
                 "{subject} expired on {date}, so other nodes refuse new connections. {remedy}"
             );
-            Problem { urgency: Urgency::ExpiredCertificate, finding, advice }
+            Problem { topic, urgency: Urgency::ExpiredCertificate, finding, advice }
         } else {
             let advice = format!("{subject} expires on {date}. {remedy}");
-            Problem { urgency: Urgency::Risk, finding, advice }
+            Problem { topic, urgency: Urgency::Risk, finding, advice }
         })
     }
 }
@@ -274,8 +265,12 @@ fn troubled_volume(
     let is_stalled = trouble.state == storage_health::state_name(VolumeTroubleKind::Stalled);
     let remedy = if is_stalled { " Check the storage and its mount." } else { "" };
     Problem {
+        topic: Topic::Volume(trouble.volume),
         urgency: if node.id == status.node { Urgency::LocalFault } else { Urgency::Degradation },
-        finding: format!("volume {}", describe_volume_trouble(node, trouble)),
+        finding: format!(
+            "volume {} is {} on node {}: {}",
+            trouble.volume, trouble.state, node.id, trouble.why
+        ),
         advice: format!(
             "Node {} does not serve volume {}: {}{remedy}",
             node.id,
@@ -297,6 +292,7 @@ fn moving_volume(volume: &pb::MovingVolume) -> Option<Problem> {
         .collect();
     let finding = format!("volume {} {state}{causes}", volume.volume);
     (!volume.problem.is_empty()).then(|| Problem {
+        topic: Topic::Ownership(volume.volume),
         urgency,
         finding,
         advice: volume.problem.clone(),
@@ -305,6 +301,7 @@ fn moving_volume(volume: &pb::MovingVolume) -> Option<Problem> {
 
 fn unfit_volume(pb::UnfitVolume { volume, why }: &pb::UnfitVolume) -> Problem {
     Problem {
+        topic: Topic::Volume(*volume),
         urgency: Urgency::Degradation,
         finding: format!("volume {volume} is not continuously available: {why}"),
         advice: format!(
@@ -319,6 +316,7 @@ fn node_out_of_service(node: &pb::Node) -> Option<Problem> {
     let id = node.id;
     let problem = |phrase: &str, advice| {
         Some(Problem {
+            topic: Topic::Node(id),
             urgency: Urgency::Degradation,
             finding: format!("node {id} {phrase}"),
             advice,
@@ -359,7 +357,7 @@ fn reported(node: u64, trouble: &str) -> Problem {
     if !cause.starts_with(missing::WARNING_PREFIX) {
         advice += " Run `holdfast doctor` on its host for the remedy.";
     }
-    Problem { urgency: Urgency::Risk, finding, advice }
+    Problem { topic: Topic::Trouble(node), urgency: Urgency::Risk, finding, advice }
 }
 
 fn failed_fence(pb::FencingFailure { node, why, .. }: &pb::FencingFailure) -> Problem {
@@ -373,6 +371,7 @@ fn failed_fence(pb::FencingFailure { node, why, .. }: &pb::FencingFailure) -> Pr
         );
     }
     Problem {
+        topic: Topic::Fence(*node),
         urgency: Urgency::FailedFence,
         finding: format!("fencing node {node} fails, and its files are blocked: {why}"),
         advice,
@@ -385,7 +384,15 @@ fn drained_advice(node: u64) -> String {
     )
 }
 
-pub(super) fn with_full_stop(text: &str) -> String {
-    let text = text.trim_end();
-    if text.ends_with(['.', '?']) { text.to_owned() } else { format!("{text}.") }
+/// The problems that nodes report, by node id. The local node's are omitted because the status has
+/// more detailed fields, except for its fence, QUIC and the coherence of its volumes.
+fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &String)> {
+    let all =
+        status.nodes.iter().flat_map(|node| node.troubles.iter().map(|trouble| (node.id, trouble)));
+    all.filter(|(node, trouble)| {
+        *node != status.node
+            || trouble.starts_with(FENCE_TROUBLE_PREFIX)
+            || trouble.starts_with(QUIC_PROBLEM_PREFIX)
+            || trouble.starts_with(COHERENCE_PROBLEM_PREFIX)
+    })
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_doctor::format_bytes;
 use holdfast_system::input::printable;
+use holdfast_system::size::format_bytes;
 
-use super::problems::{Problem, Urgency, with_full_stop};
+use super::problem::{Problem, Topic, Urgency, with_full_stop};
 use crate::pb;
 
 /// File systems refuse writes a little before their free space is zero, because they reserve some for metadata.
@@ -14,12 +14,12 @@ const NEARLY_FULL_PERCENT: u64 = 90;
 
 impl pb::VolumeCondition {
     /// As `df` counts: space that only root may use is neither used nor available. 0 if it is unknown.
-    pub fn used_percent(&self) -> u64 {
+    fn used_percent(&self) -> u64 {
         let usable = u128::from(self.used_bytes) + u128::from(self.available_bytes);
         (100 * u128::from(self.used_bytes)).checked_div(usable).unwrap_or(0) as u64
     }
 
-    pub fn is_nearly_full(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         self.used_percent() >= NEARLY_FULL_PERCENT
     }
 
@@ -61,6 +61,7 @@ fn full_volume(condition: &pb::VolumeCondition) -> Problem {
         false => (Urgency::Risk, "nearly full"),
     };
     Problem {
+        topic: Topic::Volume(volume),
         urgency,
         finding: format!("volume {volume} is {state}"),
         advice: format!(
@@ -74,6 +75,7 @@ fn full_volume(condition: &pb::VolumeCondition) -> Problem {
 fn failing_snapshots(node: u64, condition: &pb::VolumeCondition) -> Problem {
     let pb::VolumeCondition { volume, snapshot_failure, .. } = condition;
     Problem {
+        topic: Topic::Snapshots(*volume),
         urgency: Urgency::Risk,
         finding: format!("snapshots of volume {volume} fail on node {node}: {snapshot_failure}"),
         advice: format!(
@@ -92,6 +94,7 @@ fn unreadable_entries(node: u64, condition: &pb::VolumeCondition) -> Option<Prob
         others => format!("/{} and {others} more", printable(path)),
     };
     Some(Problem {
+        topic: Topic::Volume(volume),
         urgency: Urgency::Degradation,
         finding: format!("volume {volume} has unreadable files on node {node}: {entries}"),
         advice: format!(

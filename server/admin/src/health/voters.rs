@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use holdfast_doctor::DoctorFinding;
+use holdfast_system::duration::format_age;
 
 use super::is_absent;
-use super::problems::{Problem, Urgency};
+use super::problem::{Problem, Topic, Urgency};
 use crate::pb::{self, contact::State, node::Standing};
-use crate::state_view::{format_age, format_timestamp};
+use crate::state_view::format_timestamp;
 
 impl pb::Node {
     pub fn is_voter(&self) -> bool {
@@ -108,7 +109,7 @@ pub(super) fn problems(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     let voters = status.nodes.iter().filter(|node| node.is_voter() && !is_absent(node));
     let mut problems: Vec<_> = voters.filter_map(|node| unreached(status, node, now)).collect();
     for node in &status.nodes {
-        problems.extend(node.broken_links.iter().map(|other| Problem {
+        problems.extend(node.broken_links.iter().map(|other| Problem { topic: Topic::Network(node.id),
             urgency: Urgency::Risk,
             finding: format!("node {} does not reach node {other}", node.id),
             advice: format!(
@@ -145,7 +146,7 @@ fn unreached(status: &pb::StatusReply, node: &pb::Node, now: Duration) -> Option
     let is_last_margin = QuorumMargin::of(status).is_some_and(|it| it.tolerable_losses == 0);
     let risk = if is_last_margin { " The loss of one more node may stop the cluster." } else { "" };
     let advice = format!("{cause}: {contact}.{risk} {remedy}");
-    Some(Problem { urgency: Urgency::Degradation, finding, advice })
+    Some(Problem { topic: Topic::Node(id), urgency: Urgency::Degradation, finding, advice })
 }
 
 /// The checks of `holdfast doctor` for each arbiter, and for the margin of the quorum.
@@ -178,15 +179,13 @@ fn examine_arbiter(status: &pb::StatusReply, node: &pb::Node, now: Duration) -> 
     }
     let finding =
         DoctorFinding::ok(check, format!("replies, state machine {}", node.machine_version));
-    match node.troubles.as_slice() {
-        [] if status.outdated_nodes.contains(&node.id) => finding.warn(
-            "it runs an older version than other nodes, so new features are off",
-            "update Holdfast on the arbiter's host",
-        ),
-        [] => finding,
-        troubles => {
-            finding.warn(troubles.join("; "), "run `holdfast doctor` on the arbiter's host")
-        }
+    let problems = super::assess(status, now).problems;
+    let own: Vec<_> =
+        problems.iter().filter(|problem| problem.topic.node() == Some(node.id)).collect();
+    let findings: Vec<&str> = own.iter().map(|problem| problem.finding.as_str()).collect();
+    match own.first() {
+        Some(most_urgent) => finding.warn(findings.join("; "), &most_urgent.advice),
+        None => finding,
     }
 }
 

@@ -13,13 +13,13 @@ use holdfast_node::Node;
 use holdfast_node::snapshots::{self, SnapshotFailure, shadow_copies};
 use holdfast_proto::fsctl::srv_enumerate_snapshots::{parse_token, token};
 use holdfast_proto::types::VolumeId;
+use holdfast_system::duration::format_interval;
 use holdfast_vfs::SnapshotAccess;
 use tonic::Status;
 
 use super::AdminService;
 use crate::audit::AdminAction;
 use crate::pb::{self, change_snapshots_request::Change};
-use crate::policy_values::format_interval;
 use crate::refusals::{refusal_status, submit_error_status};
 
 impl AdminService {

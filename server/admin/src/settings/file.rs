@@ -11,6 +11,7 @@ use holdfast_cluster::ports::RandomSource;
 use holdfast_cluster::state::{ClusterState, GroupRecord, ShareRecord, UserRecord};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, Sid};
+use holdfast_system::duration::format_interval;
 use serde::{Deserialize, Serialize};
 
 use super::formats::{hex, hex_bytes, is_default, optional_sid};
@@ -18,7 +19,6 @@ use super::former_sids::exported_group_sids;
 use super::problems::FileLines;
 use super::share_section::{ShareSection, account_names};
 use crate::audit::{self, UnknownAuditKind};
-use crate::policy_values::format_interval;
 use crate::users::members_by_group;
 
 /// The version of the format. Files with another one are refused.

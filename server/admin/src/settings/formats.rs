@@ -5,11 +5,12 @@ use std::str::FromStr;
 
 use holdfast_cluster::command::DirectoryLeases;
 use holdfast_proto::types::Sid;
+use holdfast_system::size::{format_size, parse_size};
 use ipnet::IpNet;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::policy_values::{format_size, parse_network, parse_size};
+use crate::policy_values::parse_network;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

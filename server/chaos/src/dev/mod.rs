@@ -17,9 +17,10 @@ use clap::Args;
 use holdfast_admin::{check_share_name, check_user_name};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::config::{FenceCommand, FenceMethod, FencePolicy, FenceSettings, NODES_MAX};
-use holdfast_host::data_directory::write_atomically;
+use holdfast_host::config::external_command;
+use holdfast_host::config::{FenceMethod, FencePolicy, FenceSettings, NODES_MAX};
 use holdfast_proto::types::NodeId;
+use holdfast_system::files::write_atomically;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::password;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -114,7 +115,7 @@ impl DevArguments {
         if self.fence_command.is_empty() {
             return Ok(FenceSettings::default());
         }
-        let mut command = FenceCommand::from_argv(self.fence_command.clone())
+        let mut command = external_command::from_argv(self.fence_command.clone())
             .map_err(|error| anyhow!("--fence-command: {error}"))?;
         if let Some(seconds) = self.fence_timeout {
             command.timeout = Duration::from_secs(seconds);

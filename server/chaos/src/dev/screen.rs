@@ -10,12 +10,12 @@ use std::time::Duration;
 use holdfast_admin::pb;
 use holdfast_host::fence::TERMINATION_MESSAGE;
 use holdfast_proto::types::NodeId;
+use holdfast_system::shell::{program_name, shell_quote};
 
 use super::takeover::own_pid;
 use crate::live::FaultControls;
 use crate::local_cluster::layout::{ClusterLayout, node_ip};
 use crate::local_cluster::supervisor::SupervisorEvent;
-use crate::shell::{program_name, shell_quote};
 
 /// Prints a line. A test that has died reads no more of them, and its cluster must still end in order.
 pub fn print_line(text: &str) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
+use holdfast_system::duration::format_seconds;
 use parking_lot::Mutex;
 use quick_xml::escape::escape;
 
@@ -115,7 +116,7 @@ fn current_failover_html(
     match since.filter(|since| !is_served && *since < IN_PROGRESS_MAX) {
         Some(since) => format!(
             "{shown}<p data-busy>Nothing is served yet, after {}.</p>\n",
-            failover::format_seconds(since)
+            format_seconds(since)
         ),
         None => shown,
     }

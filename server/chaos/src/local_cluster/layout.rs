@@ -21,10 +21,11 @@ use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::{
     FenceSettings, Forwarding, MaintenanceSettings, NodeConfig, NodeTimers, WitnessSettings,
 };
-use holdfast_host::data_directory::{DataDirectory, InitMode, write_atomically};
+use holdfast_host::data_directory::{DataDirectory, InitMode};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::rpc::epm;
 use holdfast_proto::types::{NodeId, VolumeId};
+use holdfast_system::files::write_atomically;
 use holdfast_system::input::SizeLimit;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};

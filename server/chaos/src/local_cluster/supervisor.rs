@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::fence::{ProcessHandle, Signal};
 use holdfast_proto::types::NodeId;
+use holdfast_system::process::{ProcessHandle, Signal};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

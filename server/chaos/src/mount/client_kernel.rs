@@ -3,13 +3,10 @@
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::{env, fs};
 
 use anyhow::{Context, anyhow, ensure};
-
-/// Where the programs for mounts, modules and networks are, also for users who lack them in their own PATH.
-pub const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+use holdfast_system::program::{Program, ProgramError, SEARCH_PATH, locate};
 
 pub enum ClientKernel {
     Host,
@@ -61,31 +58,33 @@ fn check_host() -> anyhow::Result<()> {
     ensure!(rustix::process::geteuid().is_root(), "only root may mount");
     let is_loaded = fs::read_to_string("/proc/filesystems")?.contains("\tcifs\n");
     ensure!(
-        is_loaded || run(Command::new("modprobe").arg("cifs")).is_ok(),
+        is_loaded || run("modprobe", "kmod", &["cifs"]).is_ok(),
         "this host's kernel has no SMB client (module cifs)"
     );
-    run(Command::new("unshare").args(["--mount", "true"]))
-        .map_err(|error| anyhow!("this process may not mount ({error})"))
+    run("unshare", "util-linux", &["--mount", "true"])
+        .map_err(|error| anyhow!("this process may not mount ({error})"))?;
+    Ok(())
 }
 
 fn prepare_user_mode(directory: &Path) -> anyhow::Result<PathBuf> {
     let candidates: Vec<PathBuf> = match env::var_os("LINUX_UML") {
         Some(program) => vec![program.into()],
-        None => env::split_paths(SYSTEM_PATH).map(|path| path.join("linux.uml")).collect(),
+        None => env::split_paths(SEARCH_PATH).map(|path| path.join("linux.uml")).collect(),
     };
     let program = candidates.iter().find_map(|path| path.canonicalize().ok());
     let program = program
         .context("it is not installed (Debian: user-mode-linux), or LINUX_UML names no file")?;
     let text = directory.to_string_lossy();
     ensure!(
-        crate::shell::shell_quote(&text) == text,
+        holdfast_system::shell::shell_quote(&text) == text,
         "set TMPDIR to a path without spaces and special characters"
     );
-    run(Command::new("modprobe").arg("--version"))
-        .map_err(|error| anyhow!("it needs the package kmod ({error})"))?;
-    run(Command::new("unshare")
-        .args(network_namespace())
-        .args(["ip", "tuntap", "add", "tap0", "mode", "tap"]))
+    locate("modprobe", "kmod")?;
+    run(
+        "unshare",
+        "util-linux",
+        &[network_namespace(), &["ip", "tuntap", "add", "tap0", "mode", "tap"]].concat(),
+    )
     .map_err(|error| {
         anyhow!("it needs iproute2, a network namespace and access to /dev/net/tun ({error})")
     })?;
@@ -96,22 +95,14 @@ fn prepare_user_mode(directory: &Path) -> anyhow::Result<PathBuf> {
     symlink(".", directory.join("usr"))?;
     if fs::read_to_string("/proc/cpuinfo")?.contains("amx_tile") {
         fs::write(directory.join("pad_xstate.c"), include_str!("pad_xstate.c"))?;
-        run(Command::new("cc").current_dir(directory).args([
-            "-O2",
-            "-shared",
-            "-fPIC",
-            "-o",
-            "pad_xstate.so",
-            "pad_xstate.c",
-            "-ldl",
-        ]))
-        .map_err(|error| anyhow!("on processors with AMX it needs a C compiler ({error})"))?;
+        let arguments = ["-O2", "-shared", "-fPIC", "-o", "pad_xstate.so", "pad_xstate.c", "-ldl"];
+        Program::system("cc", "gcc", &arguments)
+            .and_then(|compiler| compiler.current_dir(directory).run())
+            .map_err(|error| anyhow!("on processors with AMX it needs a C compiler ({error})"))?;
     }
     Ok(program)
 }
 
-fn run(command: &mut Command) -> anyhow::Result<()> {
-    let output = command.env("PATH", SYSTEM_PATH).output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
-    Ok(())
+fn run(name: &str, package: &str, arguments: &[&str]) -> Result<String, ProgramError> {
+    Program::system(name, package, arguments)?.run()
 }

@@ -16,18 +16,19 @@ use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{anyhow, bail};
-pub use listener::pass_listener;
+use holdfast_system::program::SEARCH_PATH;
+use holdfast_system::shell::shell_quote;
 use tempfile::TempDir;
 use tokio::net::UnixDatagram;
 use tokio::time::{sleep, timeout};
 
-use self::client_kernel::{ClientKernel, SYSTEM_PATH};
+use self::client_kernel::ClientKernel;
 use crate::placeholders::PlaceholderValues;
 use crate::program::{
     self, OUTPUT_BYTES_MAX, ProgramCall, ProgramExit, ProgramResult, indented_tail,
 };
 use crate::proxy::FaultProxy;
-use crate::shell::shell_quote;
+pub use listener::pass_listener;
 
 /// The ends of the link to the user-mode kernel, from the range for tests (RFC 2544).
 const SERVER_ADDRESS: &str = "198.18.0.0";
@@ -128,7 +129,7 @@ impl KernelMount {
             self.options
         ));
         let settings = format!(
-            "export PATH={SYSTEM_PATH}\nunc={unc} options={options} server={SERVER_ADDRESS} client={CLIENT_ADDRESS}\n"
+            "export PATH={SEARCH_PATH}\nunc={unc} options={options} server={SERVER_ADDRESS} client={CLIENT_ADDRESS}\n"
         );
         for (name, content) in SCRIPTS.into_iter().chain([("settings", &*settings), ("output", "")])
         {

@@ -9,9 +9,9 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{FileId, LeaseKey, OplockLevel};
 use holdfast_proto::{NtStatus, Opcode};
+use holdfast_system::duration::format_seconds;
 use tokio::time::Instant;
 
-use crate::failover::format_seconds;
 use crate::trigger_point::TriggerPoint;
 
 /// A missing response or break acknowledgment is reported after this time.

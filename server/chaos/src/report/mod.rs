@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
+use holdfast_system::shell::{program_name, shell_quote};
 use holdfast_terminal::CommandResult;
 
 use super::fault::Fault;
 use super::rounds::{BaselineRun, RoundResult, RoundVerdict};
 use super::test_cluster::ImpossibleFault;
 use crate::scheduled_fault::{FaultTarget, FaultTrigger, ScheduledFault};
-use crate::shell::{program_name, shell_quote};
 
 /// The requested output formats.
 #[derive(Args, Clone)]

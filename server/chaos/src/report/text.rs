@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use holdfast_proto::types::NodeId;
+use holdfast_system::duration::format_seconds;
 
 use super::{ChaosReport, RunSetup};
-use crate::failover::format_seconds;
 use crate::fault::{Fault, FaultLayer};
 use crate::program::indented_tail;
 use crate::rounds::{BaselineRun, RoundResult, RoundVerdict};

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::types::NodeId;
+use holdfast_system::duration::format_millis;
 
 use super::executor::{StepError, VisibilityDelay};
 use super::properties::{CoherenceProperty, ObservedOutcome, PropertyObservation};
 use super::{CoherenceReport, PropertyResult};
-use crate::finding::{DoctorFinding, format_millis};
+use crate::finding::DoctorFinding;
 
 /// The remedy if no node has named one for its kind of storage.
 const DEFAULT_REMEDY: &str = "every node must see at once what the others change: use a cluster file \

@@ -13,6 +13,7 @@ use std::time::Duration;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::peer_name;
 use holdfast_proto::types::{Guid, NodeId};
+use holdfast_system::files::write_atomically;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
@@ -24,7 +25,6 @@ use super::{
     CertificateDirectory, CertificateError, CertificateParcel, ensure_private_directory,
     io_error_at,
 };
-use crate::data_directory::write_atomically;
 
 /// How long a CA is valid, in days.
 pub const CA_VALIDITY_DAYS: u32 = 3650;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::raft::PeerCredentials;
 use holdfast_proto::types::{Guid, NodeId};
+use holdfast_system::files::write_atomically;
 
 use super::{CertificateError, CertificateParcel, ensure_private_directory, io_error_at};
-use crate::data_directory::write_atomically;
 
 /// The directory of certificates that a node's configuration names.
 #[derive(Clone, PartialEq, Eq, Debug)]

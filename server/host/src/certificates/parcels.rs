@@ -14,9 +14,9 @@ use std::time::Duration;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{ParcelId, ParcelStore};
 use holdfast_proto::types::NodeId;
+use holdfast_system::files::{with_path, write_atomically};
 
 use super::{CertificateError, ensure_private_directory, io_error_at};
-use crate::data_directory::{with_path, write_atomically};
 
 /// Length of the head of a file. It has the time until which the parcel may be sent, in seconds
 /// since 1970, big endian.

@@ -3,9 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use holdfast_system::program::ExternalCommand;
+
 use super::problem::{InvalidSetting, invalid_setting};
+use super::quoted;
 use super::reader::ConfigSection;
-use super::{FenceCommand, quoted};
+use crate::config::external_command;
 
 const COMMAND_KEY: &str = "notify_command";
 /// RFC 5321, section 4.5.3.1.3.
@@ -15,7 +18,7 @@ const ADDRESS_LENGTH_MAX: usize = 254;
 pub struct MaintenanceSettings {
     /// The recipients of notifications.
     pub mail: Vec<String>,
-    pub notify_command: Option<FenceCommand>,
+    pub notify_command: Option<ExternalCommand>,
     /// How long a problem must have lasted, or have been gone, before a notification says so.
     pub notify_after: Duration,
     /// 0: no scheduled scrubs.
@@ -67,7 +70,11 @@ impl MaintenanceSettings {
             let addresses: Vec<String> = self.mail.iter().map(|it| quoted(it)).collect();
             text += &format!("mail = [{}]\n", addresses.join(", "));
         }
-        text.extend(self.notify_command.as_ref().map(|command| command.to_toml(COMMAND_KEY)));
+        text.extend(
+            self.notify_command
+                .as_ref()
+                .map(|command| external_command::to_toml(command, COMMAND_KEY)),
+        );
         if self.notify_after != defaults.notify_after {
             text += &format!("notify_after_seconds = {}\n", self.notify_after.as_secs());
         }
@@ -93,14 +100,18 @@ pub fn parse_mail_address(text: &str) -> Result<String, InvalidSetting> {
 }
 
 /// The program is checked only when it runs: its absence must not keep the node from starting.
-fn command(mut words: Vec<String>) -> Result<FenceCommand, InvalidSetting> {
+fn command(mut words: Vec<String>) -> Result<ExternalCommand, InvalidSetting> {
     if !words.first().is_some_and(|program| program.starts_with('/')) {
         return Err(invalid_setting!(
             "name a program by its absolute path, and its arguments: [\"/usr/local/sbin/notify\", \"now\"]"
         ));
     }
     let program = PathBuf::from(words.remove(0));
-    Ok(FenceCommand { program, arguments: words, timeout: MaintenanceSettings::DELIVERY_TIMEOUT })
+    Ok(ExternalCommand {
+        program,
+        arguments: words,
+        timeout: MaintenanceSettings::DELIVERY_TIMEOUT,
+    })
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 
 mod console;
 mod device;
+pub mod external_command;
 mod fence;
 mod forwarding;
 mod maintenance;
@@ -33,8 +34,8 @@ use std::path::{Path, PathBuf};
 
 pub use console::{ConsoleCertificate, ConsoleSettings};
 pub use fence::{
-    AgentParameters, CephFsFenceSettings, FenceAgent, FenceCommand, FenceMethod, FencePolicy,
-    FenceSettings, VolumeFence, WatchdogSettings,
+    AgentParameters, CephFsFenceSettings, FenceAgent, FenceMethod, FencePolicy, FenceSettings,
+    VolumeFence, WatchdogSettings,
 };
 pub use forwarding::Forwarding;
 use holdfast_cluster::peer_address::PeerAddress;

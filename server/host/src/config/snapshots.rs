@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use holdfast_system::program::ExternalCommand;
 use holdfast_vfs::SnapshotPattern;
 
 use super::problem::invalid_setting;
+use super::quoted;
 use super::reader::ConfigSection;
-use super::{FenceCommand, quoted};
+use crate::config::external_command;
 
 const EXAMPLE_PATTERN: &str = "\".snapshots/%Y-%m-%dT%H%M%SZ\"";
 const COMMAND_KEY: &str = "snapshot_command";
@@ -16,7 +18,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 pub struct SnapshotSettings {
     pub pattern: SnapshotPattern,
     /// Creates and deletes snapshots, in place of the file system's own method.
-    pub command: Option<FenceCommand>,
+    pub command: Option<ExternalCommand>,
 }
 
 impl SnapshotSettings {
@@ -25,7 +27,7 @@ impl SnapshotSettings {
             SnapshotPattern::parse(&value.text()?)
                 .map_err(|reason| invalid_setting!("{reason}: {EXAMPLE_PATTERN}"))
         });
-        let command = FenceCommand::read(volume, COMMAND_KEY, COMMAND_TIMEOUT);
+        let command = external_command::read(volume, COMMAND_KEY, COMMAND_TIMEOUT);
         if command.is_some() && !pattern.as_ref().is_some_and(SnapshotPattern::has_seconds) {
             volume.reject(
                 COMMAND_KEY,
@@ -38,7 +40,8 @@ impl SnapshotSettings {
     }
 
     pub(super) fn to_toml(&self) -> String {
-        let command = self.command.as_ref().map(|command| command.to_toml(COMMAND_KEY));
+        let command =
+            self.command.as_ref().map(|command| external_command::to_toml(command, COMMAND_KEY));
         format!("snapshots = {}\n{}", quoted(self.pattern.as_str()), command.unwrap_or_default())
     }
 }

@@ -10,11 +10,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::ports::RandomSource;
+use holdfast_system::process::{boot_id, machine_id, process_start_time};
 use rustix::fs::{FlockOperation, flock};
 
 use super::DataDirectory;
 use super::lock_mapping::map_permanently;
-use crate::fence::{boot_id, machine_id, process_start_time};
 
 /// The process, and the boot of its host, to which a lock file belongs.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -13,11 +13,13 @@ mod lock_mapping;
 mod owner;
 mod volumes;
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
+
+use holdfast_system::files::write_atomically;
 
 pub use incarnation_lock::{IncarnationLock, ProcessStamp, lock_is_free, read_process_stamp};
 pub use init::{DataDirectoryError, DataStores, InitMode};
@@ -104,56 +106,5 @@ impl DataDirectory {
     /// Writes the process id to its file, atomically.
     pub fn write_pid(&self) -> io::Result<()> {
         write_atomically(&self.pid_file(), format!("{}\n", std::process::id()).as_bytes(), 0o644)
-    }
-}
-
-/// Adds the path of a file to an error.
-pub fn with_path(path: &Path, error: &io::Error) -> io::Error {
-    let kind = error.kind();
-    let text = error.to_string();
-    let shown = path.display().to_string();
-    io::Error::new(kind, if text.contains(&shown) { text } else { format!("{shown}: {text}") })
-}
-
-/// Writes a file atomically: a reader, and a restart after a power cut, find either all of it or
-/// the old content. If this process runs as root, the file gets the owner of the old file, or else
-/// of its directory: nodes may run as another user.
-pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    // This never writes through a link that another user has put there.
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-    file.write_all(content)?;
-    owner::copy_owner(&file, &fs::metadata(path).or_else(|_| fs::metadata(parent_of(path)))?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    sync_parent(path)
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(parent_of(path))?.sync_all()
-}
-
-/// The directory that contains `path`. A name alone is in the working directory.
-fn parent_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(directory) if directory.as_os_str().is_empty() => Path::new("."),
-        Some(directory) => directory,
-        None => path,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bare_file_name_is_in_the_working_directory() {
-        assert_eq!(parent_of(Path::new("ready")), Path::new("."));
-        assert_eq!(parent_of(Path::new("scratch/ready")), Path::new("scratch"));
-        assert_eq!(parent_of(Path::new("/ready")), Path::new("/"));
     }
 }

@@ -3,12 +3,13 @@
 //! The owner of a directory can replace its content at any moment. Root therefore follows no link
 //! there, and gives away no file that may have a second name elsewhere.
 
-use std::fs::{self, DirBuilder, File, Metadata};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
+use holdfast_system::files::{copy_owner, parent_of};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, chownat, fstat, openat};
 use rustix::process::{Gid, Uid, geteuid};
 
@@ -18,7 +19,7 @@ use rustix::process::{Gid, Uid, geteuid};
 /// # Errors
 /// An error of the operating system.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
-    let parent = super::parent_of(path);
+    let parent = parent_of(path);
     if !parent.is_dir() && parent != path {
         create_private_directory(parent)?;
     }
@@ -39,15 +40,6 @@ pub fn create_private_directory_owned_like(path: &Path, reference: &Path) -> io:
         // Another process was faster.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         done => done,
-    }
-}
-
-/// Gives a file that this process has created the owner of another one. Does nothing unless this
-/// process runs as root.
-pub fn copy_owner(file: &File, reference: &Metadata) -> io::Result<()> {
-    match geteuid().is_root() {
-        true => fchown(file, Some(reference.uid()), Some(reference.gid())),
-        false => Ok(()),
     }
 }
 

@@ -8,9 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_proto::types::{Guid, VolumeId};
+use holdfast_system::files::write_atomically;
 use holdfast_vfs::local::VolumeIdFile;
-
-use super::write_atomically;
 
 /// How certain it is that a directory is the expected volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -36,10 +36,6 @@ pub mod watchdog;
 mod watchdog_device;
 
 #[cfg(not(madsim))]
-pub use crate::process::{ProcessHandle, Signal};
-#[cfg(not(madsim))]
-pub use crate::process::{boot_id, machine_id, process_start_time};
-#[cfg(not(madsim))]
 pub use cephfs::{fence_trial_client, run_mds_client};
 #[cfg(not(madsim))]
 pub use command::unfence;

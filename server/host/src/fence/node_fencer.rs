@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::{Clock, FenceError, Fencer};
 use holdfast_proto::types::VolumeId;
+use holdfast_system::program::ExternalCommand;
 use tokio::time::{Instant, sleep};
 
 use super::cephfs::CephFsFencer;
@@ -24,7 +25,8 @@ use super::method::{self, FenceContext, MethodFencer};
 use super::missing;
 use super::same_host::SameHostFencer;
 use super::watchdog_device::{self, WatchdogFencer};
-use crate::config::{FenceCommand, FencePolicy, FenceSettings, WatchdogSettings};
+use crate::config::external_command;
+use crate::config::{FencePolicy, FenceSettings, WatchdogSettings};
 use crate::mounts;
 
 /// How often the fence methods are checked while they work.
@@ -46,7 +48,7 @@ pub struct NodeFencer {
     /// The watchdog device of this host, which is only checked here.
     own_watchdog: Option<WatchdogSettings>,
     /// The unfence commands, by the path of their volume. They are only checked here: the mount helper runs them.
-    unfence_commands: BTreeMap<PathBuf, FenceCommand>,
+    unfence_commands: BTreeMap<PathBuf, ExternalCommand>,
     clock: Arc<dyn Clock>,
     history: Arc<FenceHistory>,
 }
@@ -130,7 +132,7 @@ impl NodeFencer {
             }
         }
         for (path, command) in &self.unfence_commands {
-            if let Err(problem) = command.check_program_for_root() {
+            if let Err(problem) = external_command::check_program_for_root(&command.program) {
                 problems.push(problem.to_string());
             } else if let Err(problem) = mounts::check_fstab(path) {
                 problems.push(problem.to_string());

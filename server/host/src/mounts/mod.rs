@@ -5,9 +5,10 @@ mod request;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
 
 use holdfast_system::mounts::{MountTable, UnreadableTable};
+use holdfast_system::program::ProgramError;
+
 pub use remount::{UnmountMode, mount, unmount};
 pub use request::RemountRequest;
 
@@ -24,8 +25,8 @@ pub enum MountError {
         .0.display()
     )]
     MissingInFstab(PathBuf),
-    #[error("{program} {}: {status}", path.display())]
-    ProgramFailed { program: &'static str, path: PathBuf, status: ExitStatus },
+    #[error(transparent)]
+    Program(#[from] ProgramError),
     /// `mount` has exited with 0, but the mount table has no entry.
     #[error("mount has not mounted {}", .0.display())]
     NotMounted(PathBuf),

@@ -3,16 +3,15 @@
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use holdfast_system::mounts::MountTable;
+use holdfast_system::process::{ProcessHandle, process_start_time};
+use holdfast_system::program::Program;
 use tokio::time::sleep;
 
 use super::MountError;
-use crate::process::{ProcessHandle, process_start_time};
 
-const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How thoroughly a mount is removed. In both modes, data that it has not written yet is dropped.
@@ -90,21 +89,10 @@ fn is_mounted(path: &Path) -> Result<bool, MountError> {
 
 /// Runs a program without a timeout, because `mount` waits until the storage responds. A daemon that it starts is left
 /// running.
-async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(), MountError> {
-    let mut command = Command::new(program);
-    command
-        .args(options)
-        .arg(path)
-        .env_clear()
-        .env("PATH", SEARCH_PATH)
-        .current_dir("/")
-        .stdin(Stdio::null());
-    let status = tokio::task::spawn_blocking(move || command.status()).await;
-    match status? {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(MountError::ProgramFailed { program, path: path.to_owned(), status }),
-        Err(error) => Err(MountError::io(program, error)),
-    }
+async fn run(program: &str, options: &[&str], path: &Path) -> Result<(), MountError> {
+    let program = Program::system(program, "mount", options)?.arg(path).time_limit(None);
+    tokio::task::spawn_blocking(|| program.run()).await??;
+    Ok(())
 }
 
 /// Id and start time of the processes in this mount namespace that have /dev/fuse open, and the mount point among their

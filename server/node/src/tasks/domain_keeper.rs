@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use holdfast_auth::{SystemKerberos, keytab};
 use holdfast_cluster::command::Keytab;
-use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
+use holdfast_host::data_directory::DataDirectory;
+use holdfast_system::files::{with_path, write_atomically};
 use tracing::{error, info, warn};
 
 use crate::Node;

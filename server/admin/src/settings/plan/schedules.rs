@@ -2,9 +2,9 @@
 
 use holdfast_cluster::command::{ClusterCommand, SnapshotSchedule};
 use holdfast_proto::types::VolumeId;
+use holdfast_system::duration::{format_interval, parse_interval};
 
 use super::{PlanBuilder, PlanStep};
-use crate::policy_values::{format_interval, parse_interval};
 
 impl PlanBuilder<'_> {
     pub(super) fn plan_schedules(&mut self) {

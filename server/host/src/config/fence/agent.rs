@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_cluster::peer_address::PeerHost;
+use holdfast_system::program::ExternalCommand;
 
-use super::FenceCommand;
-use super::command::check_program;
+use crate::config::external_command::check_program;
 use crate::config::problem::{InvalidSetting, invalid_setting};
 use crate::config::quoted;
 use crate::config::reader::{ConfigSection, ConfigValue};
@@ -30,7 +30,7 @@ const SECRET_SUFFIXES: [&str; 8] = [
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceAgent {
     /// Has no arguments. Its timeout applies to each action.
-    pub command: FenceCommand,
+    pub command: ExternalCommand,
     /// A fenced host is turned on again.
     pub power_on: bool,
     /// The parameters for each host, including those that all hosts share. The key is the address or name by which
@@ -71,7 +71,7 @@ impl FenceAgent {
             host.reject_unknown_keys();
         }
         section.reject_unknown_keys();
-        let command = FenceCommand { program: program?, arguments: Vec::new(), timeout };
+        let command = ExternalCommand { program: program?, arguments: Vec::new(), timeout };
         Some(FenceAgent { command, power_on, hosts })
     }
 

@@ -2,23 +2,23 @@
 
 mod agent;
 mod cephfs;
-mod command;
 mod watchdog;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_proto::types::VolumeId;
+use holdfast_system::program::ExternalCommand;
 
 use super::problem::invalid_setting;
 use super::reader::ConfigSection;
+use crate::config::external_command;
 pub use agent::{AgentParameters, FenceAgent};
 pub use cephfs::CephFsFenceSettings;
-pub use command::FenceCommand;
 pub use watchdog::WatchdogSettings;
 
 /// Timeout of one attempt to fence, if none is configured.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_SECONDS: std::ops::RangeInclusive<u64> = 1..=600;
 /// The settings and subsections that select a method. A section has at most one of them.
 const METHOD_KEYS: &[&str] = &["command", "agent", "cephfs"];
@@ -30,7 +30,7 @@ const REJOIN_DELAY_SECONDS: std::ops::RangeInclusive<u64> = 0..=3600;
 /// What cuts a node off from the storage, or its host from power.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FenceMethod {
-    Command(FenceCommand),
+    Command(ExternalCommand),
     Agent(FenceAgent),
     CephFs(CephFsFenceSettings),
     /// The volume moves, and its next owner fences the old mount at the device. Implied by `[volume.device]`.
@@ -59,7 +59,7 @@ impl FenceMethod {
             "cephfs" => {
                 CephFsFenceSettings::read(&section.section(key), timeout).map(FenceMethod::CephFs)
             }
-            _ => FenceCommand::read(section, key, timeout).map(FenceMethod::Command),
+            _ => external_command::read(section, key, timeout).map(FenceMethod::Command),
         }
     }
 
@@ -72,7 +72,7 @@ impl FenceMethod {
         );
         match self {
             FenceMethod::Command(command) => {
-                format!("[{table}]\n{}{common}", command.to_toml("command"))
+                format!("[{table}]\n{}{common}", external_command::to_toml(command, "command"))
             }
             FenceMethod::Agent(agent) => format!("[{table}]\n{common}{}", agent.to_toml(table)),
             FenceMethod::CephFs(cephfs) => format!("[{table}]\n{common}{}", cephfs.to_toml(table)),
@@ -120,7 +120,7 @@ pub struct FenceSettings {
     /// Resets this host when the node has lost its lease. Other nodes rely on it where no method produces a proof.
     pub watchdog: Option<WatchdogSettings>,
     /// The commands that restore this host's access to the storage after a fence. The key `None` stands for `[fence]`.
-    pub unfence_commands: BTreeMap<Option<VolumeId>, FenceCommand>,
+    pub unfence_commands: BTreeMap<Option<VolumeId>, ExternalCommand>,
     /// `None`: the default. See [`FenceSettings::max_rejoin_delay`].
     pub rejoin_delay_limit: Option<Duration>,
 }
@@ -145,7 +145,7 @@ impl FenceSettings {
     }
 
     /// The command that undoes the volume's fence command for this host.
-    pub fn unfence_command(&self, volume: VolumeId) -> Option<&FenceCommand> {
+    pub fn unfence_command(&self, volume: VolumeId) -> Option<&ExternalCommand> {
         self.unfence_commands.get(&self.per_volume.contains_key(&volume).then_some(volume))
     }
 
@@ -156,7 +156,9 @@ impl FenceSettings {
 
     fn unfence_to_toml(&self, volume: Option<VolumeId>) -> String {
         let command = self.unfence_commands.get(&volume);
-        command.map(|command| command.to_toml("unfence_command")).unwrap_or_default()
+        command
+            .map(|command| external_command::to_toml(command, "unfence_command"))
+            .unwrap_or_default()
     }
 
     /// True if only the fence method can prove that a node has no access to the volume any more.
@@ -248,7 +250,7 @@ impl FenceSettings {
 struct FenceSection {
     method: Option<FenceMethod>,
     policy: Option<FencePolicy>,
-    unfence: Option<FenceCommand>,
+    unfence: Option<ExternalCommand>,
 }
 
 /// Reads one section. `None` if something is wrong, which is recorded.
@@ -273,7 +275,7 @@ fn read_fence_section(section: &ConfigSection<'_>) -> Option<FenceSection> {
     for key in selected.iter().skip(1) {
         section.reject(key, &format!("\"{}\" is set, too: keep one fence method", selected[0]));
     }
-    let unfence = FenceCommand::read(section, "unfence_command", timeout);
+    let unfence = external_command::read(section, "unfence_command", timeout);
     if unfence.is_some() && section.is_absent("command") {
         section.reject(
             "unfence_command",
@@ -308,7 +310,7 @@ mod tests {
             .map(|config| config.fence)
     }
 
-    fn command_of(method: &FenceMethod) -> &FenceCommand {
+    fn command_of(method: &FenceMethod) -> &ExternalCommand {
         match method {
             FenceMethod::Command(command) => command,
             other => panic!("{other:?} is no command"),

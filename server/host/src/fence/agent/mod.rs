@@ -18,19 +18,21 @@ use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use holdfast_cluster::peer_address::{PeerAddress, PeerHost};
 use holdfast_cluster::ports::FenceError;
 use holdfast_proto::types::NodeId;
+use holdfast_system::program::ExternalCommand;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::error::{FenceMethodError, method_error};
 use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
-use crate::config::{FenceAgent, FenceCommand};
+use crate::config::FenceAgent;
+use crate::config::external_command;
 use power_switch::{PowerOnDelays, PowerSwitch};
 use program::{AgentProgram, read_metadata};
 
 /// Fences nodes by turning their hosts off.
 pub(super) struct AgentFencer {
-    command: FenceCommand,
+    command: ExternalCommand,
     /// The power switch of each configured host, by the address or name by which other nodes reach the host.
     switches: BTreeMap<PeerHost, Arc<PowerSwitch>>,
     /// Set once the agent's metadata have shown that it is a power switch.
@@ -119,7 +121,7 @@ impl AgentFencer {
 
     /// The problems of the settings that can be found without a request to a power controller.
     async fn settings_problems(&self) -> Result<Vec<String>, FenceMethodError> {
-        self.command.check_program()?;
+        external_command::check_program(&self.command.program)?;
         let metadata = read_metadata(&self.command).await?;
         metadata.check_switches_power()?;
         self.switches_power.get_or_init(async || ()).await;

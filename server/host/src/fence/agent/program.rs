@@ -9,12 +9,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use holdfast_system::input::SizeLimit;
+use holdfast_system::program::ExternalCommand;
+use holdfast_system::program::supervised::{Termination, run_with_input};
 use zeroize::Zeroizing;
 
 use super::metadata::AgentMetadata;
-use crate::config::{AgentParameters, FenceCommand};
+use crate::config::AgentParameters;
 use crate::fence::error::{FenceMethodError, method_error};
-use crate::program::{Termination, run_with_input};
 
 /// The most output of an agent that is read, in bytes. Metadata have about 10 KiB.
 const OUTPUT_MAX: usize = 256 << 10;
@@ -42,7 +43,7 @@ pub(super) enum SwitchOutcome {
 
 /// An agent with the parameters for one host.
 pub(super) struct AgentProgram {
-    pub command: FenceCommand,
+    pub command: ExternalCommand,
     pub parameters: AgentParameters,
 }
 
@@ -126,9 +127,11 @@ impl AgentProgram {
 }
 
 /// Runs an agent with `-o metadata`, and parses the actions and parameters that it lists.
-pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata, FenceMethodError> {
+pub(super) async fn read_metadata(
+    agent: &ExternalCommand,
+) -> Result<AgentMetadata, FenceMethodError> {
     let arguments = vec!["-o".to_owned(), "metadata".to_owned()];
-    let command = FenceCommand { arguments, ..agent.clone() };
+    let command = ExternalCommand { arguments, ..agent.clone() };
     let (termination, output) = run_with_input(&command, &[], OUTPUT_MAX).await;
     let text = output.complete_text().unwrap_or_default();
     // Warnings of the interpreter may come first.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_proto::types::Incarnation;
+use holdfast_system::program::ExternalCommand;
 use rustix::fs::{Mode, chmod};
 use tempfile::TempDir;
 
@@ -67,7 +68,7 @@ impl TestSite {
             (PeerHost::Ip([192, 0, 2, number].into()), AgentParameters { values, secret_files })
         };
         let timeout = Duration::from_secs(60);
-        let command = FenceCommand { program: path("agent"), arguments: Vec::new(), timeout };
+        let command = ExternalCommand { program: path("agent"), arguments: Vec::new(), timeout };
         let agent = FenceAgent { command, power_on: true, hosts: [host(1), host(2)].into() };
         TestSite { directory, agent }
     }

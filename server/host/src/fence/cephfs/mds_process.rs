@@ -12,12 +12,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use holdfast_cephfs::{CephClientSettings, CephError, MetadataClient};
+use holdfast_system::program::supervised::ProcessGroup;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
-
-use crate::program::ProcessGroup;
 
 /// Unlike the path of the program, this still names the same version after an update.
 const OWN_PROGRAM: &str = "/proc/self/exe";

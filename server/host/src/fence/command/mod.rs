@@ -19,19 +19,20 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::FenceError;
+use holdfast_system::program::ExternalCommand;
+use holdfast_system::program::supervised::{Termination, run};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::error::FenceMethodError;
 use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
-use crate::config::FenceCommand;
-use crate::program::{Termination, run};
+use crate::config::external_command;
 pub use unfence::unfence;
 
 /// Fences nodes by running the configured command.
 pub struct CommandFencer {
-    command: FenceCommand,
+    command: ExternalCommand,
     context: FenceContext,
     progress: Mutex<BTreeMap<NodeIncarnation, Arc<FenceProgress>>>,
 }
@@ -68,12 +69,12 @@ impl MethodFencer for CommandFencer {
 
     /// The command has no dry run. Only the program itself can be examined.
     async fn check(&self) -> Result<(), FenceMethodError> {
-        Ok(self.command.check_program()?)
+        Ok(external_command::check_program(&self.command.program)?)
     }
 }
 
 impl CommandFencer {
-    pub fn new(command: FenceCommand, context: FenceContext) -> CommandFencer {
+    pub fn new(command: ExternalCommand, context: FenceContext) -> CommandFencer {
         CommandFencer { command, context, progress: Mutex::default() }
     }
 

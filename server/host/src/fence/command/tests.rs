@@ -6,28 +6,28 @@ use std::path::{Path, PathBuf};
 use holdfast_cluster::command::FenceProof;
 use holdfast_cluster::ports::Fencer;
 use holdfast_proto::types::{Incarnation, NodeId, VolumeId};
+use holdfast_system::process::{boot_id, machine_id, process_start_time};
+use holdfast_system::program::ExternalCommand;
+use holdfast_system::program::supervised::OUTPUT_MAX;
 use tempfile::TempDir;
 
 use super::*;
 use crate::config::{FenceMethod, FencePolicy, FenceSettings, VolumeFence};
-use crate::fence::{
-    FenceFailure, FenceHistory, NodeFencer, boot_id, machine_id, process_start_time,
-};
-use crate::program::OUTPUT_MAX;
+use crate::fence::{FenceFailure, FenceHistory, NodeFencer};
 
 const INCARNATION: NodeIncarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A script for `/bin/sh`, whose `$0` is a file in the scratch directory.
-fn script(text: &str, file: &Path) -> FenceCommand {
-    FenceCommand {
+fn script(text: &str, file: &Path) -> ExternalCommand {
+    ExternalCommand {
         program: PathBuf::from("/bin/sh"),
         arguments: vec!["-c".to_owned(), text.to_owned(), file.to_str().unwrap().to_owned()],
         timeout: SECOND * 20,
     }
 }
 
-fn fencer_of(command: FenceCommand) -> (CommandFencer, Arc<FenceHistory>) {
+fn fencer_of(command: ExternalCommand) -> (CommandFencer, Arc<FenceHistory>) {
     let context = FenceContext::for_tests();
     let log = Arc::clone(&context.history);
     (CommandFencer::new(command, context), log)
@@ -45,7 +45,7 @@ fn identity() -> NodeIdentity {
     }
 }
 
-async fn failure_of(command: FenceCommand) -> String {
+async fn failure_of(command: ExternalCommand) -> String {
     let (fencer, log) = fencer_of(command);
     let error = fencer.fence(INCARNATION, &identity()).await.unwrap_err();
     assert!(matches!(error, FenceError::NoProof(INCARNATION, _)), "{error}");
@@ -139,9 +139,9 @@ async fn a_failed_fence_command_is_no_proof() {
     assert!(failed.contains("exit status 3; its output:  no power\\nswitch"), "{failed}");
     let killed = failure_of(script("kill -TERM $$", here)).await;
     assert!(killed.contains("ended by signal 15"), "{killed}");
-    let missing = FenceCommand { program: "/nowhere/cut-off".into(), ..script("", here) };
+    let missing = ExternalCommand { program: "/nowhere/cut-off".into(), ..script("", here) };
     assert!(failure_of(missing).await.contains("it did not run: No such file"));
-    let directory = FenceCommand { program: "/tmp".into(), ..script("", here) };
+    let directory = ExternalCommand { program: "/tmp".into(), ..script("", here) };
     assert!(failure_of(directory).await.contains("it did not run: Permission denied"));
 }
 
@@ -149,7 +149,7 @@ async fn a_failed_fence_command_is_no_proof() {
 async fn a_hanging_fence_command_is_killed_with_its_children() {
     let marker = TempDir::new().unwrap();
     let text = "trap '' TERM; (sleep 71.5; : \"$0\") & sh -c 'sleep 72.5; : $0' \"$0\"; wait";
-    let command = FenceCommand { timeout: SECOND, ..script(text, marker.path()) };
+    let command = ExternalCommand { timeout: SECOND, ..script(text, marker.path()) };
     let failed = failure_of(command).await;
     assert!(failed.contains("killed: it had not ended after 1 s"), "{failed}");
     await_no_process_with(marker.path().to_str().unwrap()).await;
@@ -187,7 +187,7 @@ async fn long_output_of_a_fence_command_is_cut() {
 
 fn fencer_with_policy(
     policy: FencePolicy,
-    command: Option<FenceCommand>,
+    command: Option<ExternalCommand>,
 ) -> (NodeFencer, Arc<FenceHistory>) {
     let method = command.map(FenceMethod::Command);
     node_fencer(&FenceSettings { method, policy, ..FenceSettings::default() })
@@ -206,7 +206,7 @@ async fn a_fence_program_that_has_vanished_is_reported_before_it_is_needed() {
         fencer_with_policy(FencePolicy::AlwaysUseMethod, Some(script("exit 1", Path::new("/"))));
     assert_eq!(fencer.check().await, [""; 0]);
     let vanished =
-        FenceCommand { program: "/nowhere/cut-off".into(), ..script("", Path::new("/")) };
+        ExternalCommand { program: "/nowhere/cut-off".into(), ..script("", Path::new("/")) };
     let own = VolumeFence {
         method: FenceMethod::Command(vanished),
         policy: FencePolicy::AlwaysUseMethod,

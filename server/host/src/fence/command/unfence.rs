@@ -1,22 +1,24 @@
 //! The unfence command: a program of the administrator that restores a fenced host's access to the storage.
 
 use holdfast_proto::types::VolumeId;
+use holdfast_system::program::ExternalCommand;
+use holdfast_system::program::supervised::{Termination, run};
 
-use crate::config::{FenceCommand, NodeConfig};
+use crate::config::NodeConfig;
+use crate::config::external_command;
 use crate::fence::error::{FenceMethodError, method_error};
 use crate::own_address;
-use crate::program::{Termination, run};
 
 /// Runs the command for the node of `config`, on its own host.
 ///
 /// # Errors
 /// The command did not exit with 0, or a user other than root could have changed it.
 pub async fn unfence(
-    command: &FenceCommand,
+    command: &ExternalCommand,
     config: &NodeConfig,
     volume: VolumeId,
 ) -> Result<(), FenceMethodError> {
-    command.check_program_for_root()?;
+    external_command::check_program_for_root(&command.program)?;
     let address = own_address::of_node(config, None).map_err(|error| method_error!("{error}"))?;
     let mut environment = vec![
         ("HOLDFAST_NODE", config.id.0.to_string()),

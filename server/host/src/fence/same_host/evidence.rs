@@ -5,11 +5,11 @@ use std::io;
 use std::sync::Arc;
 
 use holdfast_cluster::command::NodeIdentity;
+use holdfast_system::process::{ProcessHandle, machine_id};
 use rustix::fs::fstatfs;
 
 use crate::data_directory::{ProcessStamp, lock_is_free, read_process_stamp};
 use crate::fence::error::{FenceMethodError, method_error};
-use crate::process::{ProcessHandle, machine_id};
 
 /// Process and lock of one incarnation, opened as early as possible.
 pub(super) struct ProcessEvidence {

@@ -20,11 +20,11 @@ use std::time::Duration;
 use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::{Clock, FenceError};
 use holdfast_cluster::shared_ticks;
+use holdfast_system::process::ProcessHandle;
 use parking_lot::Mutex;
 
 use super::error::{FenceMethodError, method_error};
 use super::history::{FenceEvidence, FenceHistory, FenceRecord, ProcessExitTimes};
-use crate::process::ProcessHandle;
 use evidence::ProcessEvidence;
 
 /// How long a killed process may take to end. Storage that hangs in the kernel delays it.

@@ -3,14 +3,14 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use holdfast_cluster::clock::HostClock;
 use holdfast_proto::types::{Incarnation, NodeId};
+use holdfast_system::process::{Signal, boot_id, process_start_time};
 use tempfile::TempDir;
 
 use super::*;
 use crate::data_directory::{DataDirectory, IncarnationLock, ProcessStamp};
-use crate::fence::{Signal, boot_id, process_start_time};
 use crate::random::HostRandom;
-use holdfast_cluster::clock::HostClock;
 
 const DATA_DIRECTORY_VARIABLE: &str = "HOLDFAST_TEST_DATA_DIRECTORY";
 

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::ClientPath;
-use holdfast_host::data_directory::write_atomically;
 use holdfast_node::connection::ConnectionId;
 use holdfast_node::limits;
+use holdfast_system::files::write_atomically;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;

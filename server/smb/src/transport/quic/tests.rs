@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::UdpSocket;
 
 use holdfast_cluster::clock::HostClock;
-use holdfast_host::data_directory::write_atomically;
 use holdfast_host::random::HostRandom;
 use holdfast_node::{limits, service, testing};
+use holdfast_system::files::write_atomically;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, ConnectionError, Endpoint, TransportErrorCode};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};

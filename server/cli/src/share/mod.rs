@@ -1,0 +1,616 @@
+//! `holdfast share`: manages the shares that clients connect to.
+
+mod access;
+mod announce;
+pub(crate) mod directory_access;
+mod host_options;
+mod new_directory;
+pub(crate) mod overlap;
+mod policy_options;
+mod snapshot_options;
+
+use std::path::Path;
+
+use anyhow::anyhow;
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
+use holdfast_admin::policy_values::UNENFORCED_LIMIT_WARNING;
+use holdfast_admin::{AdminClient, AdminError, MISSING_DIRECTORY, pb};
+use holdfast_cluster::command::DirectoryLeases;
+use holdfast_doctor::mac_metadata;
+use holdfast_maintenance::quota;
+use holdfast_maintenance::volume_job::directory_of;
+use holdfast_proto::types::VolumeId;
+use holdfast_terminal::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
+use holdfast_terminal::listing::{ListFormat, TableColumns};
+use holdfast_terminal::node_account::NodeAccount;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
+use holdfast_vfs::VolumePath;
+use holdfast_vfs::local::LocalVolume;
+use serde_json::{Value, json};
+
+use self::access::{AllowArguments, DenyArguments, RevokeArguments, ShowAccessArguments};
+use self::announce::AnnounceArguments;
+use self::host_options::ModeOption;
+use self::policy_options::PolicyOptions;
+use crate::share_lookup::find_share;
+
+/// How long a persistent open waits for its client, unless the command line sets another time.
+pub const DEFAULT_CA_TIMEOUT_MILLIS: u64 = 180_000;
+
+/// Commands for shares.
+#[derive(Subcommand)]
+pub enum ShareCommand {
+    /// Add a share
+    #[command(alias = "create")]
+    Add(AddShareArguments),
+    /// Change settings of a share. Settings that you do not name stay as they are
+    #[command(
+        aliases = ["change", "modify"],
+        long_about = "Change settings of a share. Settings that you do not name stay as they are.\n\n\
+        A change applies to clients that connect to the share from now on; --fencing, --size-limit, DFS links and \
+        the recycle bin apply at once. To make all \
+        clients reconnect, drain and resume the nodes one after the other (`holdfast node drain`, `holdfast node \
+        resume`).\n\n\
+        The name, volume and path of a share cannot be changed. Add another share instead.",
+        after_help = "Examples:\n  \
+        holdfast share set projects --encrypt --config node1.toml\n  \
+        holdfast share set projects --read-only no --comment \"Plans and bids\" --config node1.toml"
+    )]
+    Set(SetShareArguments),
+    /// List the shares
+    #[command(aliases = ["show", "ls"])]
+    List {
+        #[command(flatten)]
+        format: ListFormat,
+        #[command(flatten)]
+        node: NodeSelector,
+    },
+    /// Let users and groups use a share. Once a share has an entry, only users whom an entry allows
+    /// may use it
+    #[command(
+        long_about = "Let users and groups use a share.\n\n\
+        Every user may use a share without entries. Once it has one, only users whom an entry allows may. The access \
+        control lists of the files still decide what they may do with each file.\n\n\
+        A change applies at once to everything that clients open. What they have open stays open.",
+        after_help = "Examples:\n  \
+        holdfast share allow projects jane staff --change\n  \
+        holdfast share allow projects Everyone --read"
+    )]
+    Allow(AllowArguments),
+    /// Keep users and groups out of a share, whatever else allows them to use it
+    Deny(DenyArguments),
+    /// Remove what `share allow` and `share deny` have set for users and groups
+    Revoke(RevokeArguments),
+    /// Show who may use a share, and why
+    Access(ShowAccessArguments),
+    /// Print a service file for Avahi, which announces the cluster to Macs and Linux desktops
+    #[command(long_about = announce::LONG_ABOUT)]
+    Announce(AnnounceArguments),
+    /// Remove a share. Its files stay
+    #[command(aliases = ["delete", "rm"])]
+    Remove {
+        /// Name of the share
+        name: String,
+        #[command(flatten)]
+        node: NodeSelector,
+    },
+}
+
+/// A new share.
+#[derive(Args)]
+#[command(group(clap::ArgGroup::new("ShareChanges").multiple(true)))]
+pub struct AddShareArguments {
+    /// Name of the share
+    name: String,
+    /// Number of the volume in the configuration files of the nodes
+    #[arg(long, default_value_t = 1, value_name = "ID", value_parser = parse_volume_id)]
+    volume: u64,
+    /// Directory within the volume [default: the whole volume]
+    #[arg(long, default_value = "", hide_default_value = true)]
+    path: String,
+    /// Create that directory if it is missing. It belongs to the node's user. On btrfs with --size-limit or --snapshot-every, it is a subvolume
+    #[arg(long, requires = "path")]
+    create_directory: bool,
+    /// Description that clients show
+    #[arg(long, default_value = "", hide_default_value = true)]
+    comment: String,
+    /// Do not offer persistent handles, and answer writes before they are on disk. They reach the
+    /// disk when the client flushes or closes the file. Files that are open for writing then
+    /// survive the end of their node's process, but not the loss of its host
+    #[arg(long)]
+    not_continuously_available: bool,
+    /// Refuse clients that do not encrypt
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
+    encrypt: bool,
+    /// Allow no changes
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
+    read_only: bool,
+    /// Accept clients that do not sign their requests, such as some scanners. An attacker in the
+    /// network can change what they read and write
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
+    accept_unsigned: bool,
+    /// Let the server follow symbolic links that stay within the share. With no, clients follow
+    /// them, if they can [default: true, once every node supports it]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    follow_links: Option<bool>,
+    /// Record each durable handle on a majority of the nodes before its client gets the response.
+    /// Otherwise a node with delegation does that within a tenth of a second, so that a client can
+    /// lose a handle if the node fails in that time
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
+    record_durable_first: bool,
+    /// Leave out files and directories that the user may not read when a client lists a directory
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
+    hide_unreadable: bool,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
+    file_mode: Option<ModeOption>,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::DIRECTORY_MODE_HELP)]
+    directory_mode: Option<ModeOption>,
+    #[arg(long, value_name = "WHEN", value_parser = host_options::directory_leases_parser(), help = host_options::DIRECTORY_LEASES_HELP)]
+    directory_leases: Option<DirectoryLeases>,
+    /// Seconds for which a persistent handle waits for its client
+    #[arg(long, default_value_t = DEFAULT_CA_TIMEOUT_MILLIS / 1000, value_name = "SECONDS", value_parser = parse_ca_timeout)]
+    ca_timeout: u64,
+    /// What must be certain before other nodes take over the open files of a lost node. All shares
+    /// of a volume need the same value
+    #[arg(long, value_enum, default_value_t = FencingMode::Proof)]
+    fencing: FencingMode,
+    #[command(flatten)]
+    policy: PolicyOptions,
+    #[command(flatten)]
+    snapshots: snapshot_options::SnapshotOptions,
+    #[command(flatten)]
+    node: NodeSelector,
+}
+
+/// Which share to change, and how.
+#[derive(Args)]
+pub struct SetShareArguments {
+    /// Name of the share
+    name: String,
+    #[command(flatten)]
+    changes: ShareChanges,
+    #[command(flatten)]
+    policy: PolicyOptions,
+    #[command(flatten)]
+    node: NodeSelector,
+}
+
+/// New settings of a share. None keeps the old value.
+#[derive(Args)]
+#[group(required = true, multiple = true)]
+struct ShareChanges {
+    /// Description that clients show
+    #[arg(long)]
+    comment: Option<String>,
+    /// Refuse clients that do not encrypt. With no, accept them
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    encrypt: Option<bool>,
+    /// Allow no changes. With no, allow them
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    read_only: Option<bool>,
+    /// Accept clients that do not sign their requests. With no, refuse them
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    accept_unsigned: Option<bool>,
+    /// Let the server follow symbolic links that stay within the share. With no, clients follow
+    /// them, if they can
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    follow_links: Option<bool>,
+    /// Record each durable handle before its client gets the response. With no, record it soon
+    /// after
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    record_durable_first: Option<bool>,
+    /// Leave out files and directories that the user may not read when a client lists a directory.
+    /// With no, list them
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    hide_unreadable: Option<bool>,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
+    file_mode: Option<ModeOption>,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::DIRECTORY_MODE_HELP)]
+    directory_mode: Option<ModeOption>,
+    #[arg(long, value_name = "WHEN", value_parser = host_options::directory_leases_parser(), help = host_options::DIRECTORY_LEASES_HELP)]
+    directory_leases: Option<DirectoryLeases>,
+    /// Offer persistent handles, and answer writes only when they are on disk. With no, do neither
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    continuously_available: Option<bool>,
+    /// Short form of --continuously-available false
+    #[arg(long, conflicts_with = "continuously_available")]
+    not_continuously_available: bool,
+    /// Seconds for which a persistent handle waits for its client
+    #[arg(long, value_name = "SECONDS", value_parser = parse_ca_timeout)]
+    ca_timeout: Option<u64>,
+    /// What must be certain before other nodes take over the open files of a lost node. This can be
+    /// changed only while no other share uses the volume
+    #[arg(long, value_enum)]
+    fencing: Option<FencingMode>,
+}
+
+impl ShareChanges {
+    /// Returns the share with these changes.
+    fn apply_to(self, share: pb::Share) -> pb::Share {
+        let available = match self.not_continuously_available {
+            true => Some(false),
+            false => self.continuously_available,
+        };
+        let ca_timeout_millis = self.ca_timeout.map(|seconds| seconds * 1000);
+        pb::Share {
+            comment: self.comment.unwrap_or(share.comment),
+            continuously_available: available.unwrap_or(share.continuously_available),
+            encrypt: self.encrypt.unwrap_or(share.encrypt),
+            read_only: self.read_only.unwrap_or(share.read_only),
+            ca_timeout_millis: ca_timeout_millis.unwrap_or(share.ca_timeout_millis),
+            timed: self.fencing.map_or(share.timed, |fencing| fencing == FencingMode::Timed),
+            accept_unsigned: self.accept_unsigned.unwrap_or(share.accept_unsigned),
+            follow_links: self.follow_links.unwrap_or(share.follow_links),
+            record_durable_first: self.record_durable_first.unwrap_or(share.record_durable_first),
+            hide_unreadable: self.hide_unreadable.unwrap_or(share.hide_unreadable),
+            file_mode: self.file_mode.map_or(share.file_mode, ModeOption::setting),
+            directory_mode: self.directory_mode.map_or(share.directory_mode, ModeOption::setting),
+            directory_leases: self
+                .directory_leases
+                .map_or(share.directory_leases, |rule| rule as u32),
+            ..share
+        }
+    }
+}
+
+/// What has to be certain before another node takes over the opens of a lost one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum FencingMode {
+    /// The lost node's process has ended, or a fence command has cut the node off from the storage.
+    /// Until then, its open files stay blocked
+    Proof,
+    /// The lost node's lease has been over for 1.2 s, so that others continue within 4 s. DANGER: a
+    /// node that was only paused, such as a virtual machine that is migrated, can write when it
+    /// continues, over newer data of others. So can storage that carries out a write late. Use this
+    /// only for files that may be lost, if nothing can cut nodes off
+    Timed,
+}
+
+/// The warning of `status` and `list` about a volume with timed fencing.
+pub const TIMED_FENCING_WARNING: &str = "a lost node that was only paused can overwrite newer data of others (`holdfast share add --help`)";
+
+pub fn run(command: ShareCommand) -> CommandResult {
+    block_on(async {
+        match command {
+            ShareCommand::Add(arguments) => add(arguments).await,
+            ShareCommand::Set(arguments) => set(arguments).await,
+            ShareCommand::List { format, node } => {
+                let shares = node.connect().await?.shares().await?;
+                format.print(&shares, share_json, COLUMNS, format_share);
+                Ok(())
+            }
+            ShareCommand::Allow(arguments) => access::allow(arguments).await,
+            ShareCommand::Deny(arguments) => access::deny(arguments).await,
+            ShareCommand::Revoke(arguments) => access::revoke(arguments).await,
+            ShareCommand::Access(arguments) => access::show(arguments).await,
+            ShareCommand::Announce(arguments) => announce::run(arguments).await,
+            ShareCommand::Remove { name, node } => remove(&name, &node).await,
+        }
+    })
+}
+
+async fn add(arguments: AddShareArguments) -> CommandResult {
+    let share = pb::Share {
+        name: arguments.name.clone(),
+        comment: arguments.comment,
+        volume: arguments.volume,
+        path: arguments.path,
+        continuously_available: !arguments.not_continuously_available,
+        encrypt: arguments.encrypt,
+        read_only: arguments.read_only,
+        ca_timeout_millis: arguments.ca_timeout * 1000,
+        timed: arguments.fencing == FencingMode::Timed,
+        accept_unsigned: arguments.accept_unsigned,
+        follow_links: arguments.follow_links.unwrap_or(true),
+        record_durable_first: arguments.record_durable_first,
+        hide_unreadable: arguments.hide_unreadable,
+        file_mode: arguments.file_mode.and_then(ModeOption::setting),
+        directory_mode: arguments.directory_mode.and_then(ModeOption::setting),
+        directory_leases: arguments.directory_leases.unwrap_or_default() as u32,
+        policy: Some(arguments.policy.apply_to(pb::SharePolicy::default())),
+    };
+    let volume = arguments.node.volumes()?.remove(&VolumeId(share.volume));
+    let account = NodeAccount::of(&arguments.node.data_directory()?);
+    let mut client = arguments.node.connect().await?;
+    let may_omit_links = arguments.follow_links.is_none();
+    let mut added = put_new_share(&mut client, &share, may_omit_links).await;
+    // This refusal shows that the node has the volume, and accepts the rest of the request.
+    if let (Err(AdminError::Refused(reason)), Some(volume)) = (&added, &volume)
+        && arguments.create_directory
+        && reason.starts_with(MISSING_DIRECTORY)
+    {
+        let as_subvolume = quota::limit_of(&share).is_some() || arguments.snapshots.has_schedule();
+        account.run(|| new_directory::create(volume, &share.path, as_subvolume)).map_err(
+            |error| {
+                let directory = directory_of(volume, &share);
+                anyhow!("user {account} cannot create {}: {error}", directory.display())
+            },
+        )?;
+        added = put_new_share(&mut client, &share, may_omit_links).await;
+    }
+    if let Err(error) = added {
+        quota::remedy(error, &arguments.node, &share).await?;
+        put_new_share(&mut client, &share, may_omit_links).await?;
+    }
+    verify_options(&mut client, &share).await?;
+    println!("Share \"{}\" is added.", arguments.name);
+    if quota::limit_of(&share).is_some() {
+        enforce_limit(&mut client, &arguments.node, &share).await?;
+    }
+    arguments.snapshots.apply(&arguments.node, share.volume).await?;
+    overlap::warn(&mut client, Some(&share.name)).await;
+    let status = client.status().await?;
+    let is_elsewhere = |it: &pb::MovingVolume| it.volume == share.volume && it.owner != status.node;
+    let volume = volume.filter(|_| !status.moving_volumes.iter().any(is_elsewhere));
+    // Opening the volume may create directories in it, which must be the node's. That needs a runtime whose threads
+    // have the node's ids.
+    tokio::task::spawn_blocking(move || {
+        account.run(|| block_on(explain_directory(&account, &share, volume.as_deref())))
+    })
+    .await?
+}
+
+/// A cluster refuses to follow links as long as a node is not updated. With `may_omit_links`, the share then follows none.
+async fn put_new_share(
+    client: &mut AdminClient,
+    share: &pb::Share,
+    may_omit_links: bool,
+) -> Result<(), AdminError> {
+    match client.put_share(pb::Put::Add, share.clone()).await {
+        Err(AdminError::Refused(_)) if may_omit_links => {
+            client.put_share(pb::Put::Add, pb::Share { follow_links: false, ..share.clone() }).await
+        }
+        added => added,
+    }
+}
+
+/// Reports who may use the directory of a new share. `volume` is the path of its volume, if that is known.
+async fn explain_directory(
+    account: &NodeAccount,
+    share: &pb::Share,
+    volume: Option<&Path>,
+) -> CommandResult {
+    let directory = volume.map(|volume| directory_of(volume, share));
+    if let Some(directory) = &directory
+        && let Some(problem) = directory_access::node_problem(account, directory, share)
+    {
+        eprintln!(
+            "warning: {}: {problem}: {}",
+            directory.display(),
+            account.write_remedy(directory)
+        );
+    } else if share
+        .policy
+        .as_ref()
+        .is_some_and(|policy| policy.strict_permissions || policy.home_directories)
+    {
+        println!("`holdfast why USER {}` shows what a user may do there.", share.name);
+    } else {
+        println!("{}", directory_access::explain(account, directory.as_deref()));
+    }
+    match volume {
+        Some(volume) => explain_mac_metadata(volume, &share.path).await,
+        None => Ok(()),
+    }
+}
+
+/// Reports whether Samba has kept metadata of Macs in the directory of a new share.
+async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
+    // Only nodes need the volume's number.
+    let Ok(opened) = LocalVolume::open(volume, VolumeId(0)) else { return Ok(()) };
+    match mac_metadata::first_unconverted_file(&opened, &VolumePath::parse(path)?).await {
+        Some(first) => print_success(format_args!(
+            "Samba has kept tags or resource forks of Macs there (\"{first}\" is the first), where Macs do not find them \
+             now.\n{}.",
+            mac_metadata::remedy(volume)
+        )),
+        None => Ok(()),
+    }
+}
+
+async fn remove(name: &str, node: &NodeSelector) -> CommandResult {
+    let mut client = node.connect().await?;
+    let limited =
+        find_share(&mut client, name).await.ok().filter(|it| quota::limit_of(it).is_some());
+    let without_limit = limited.map(|share| pb::Share { policy: None, ..share });
+    if let Err(error) = client.remove_share(name).await {
+        let Some(share) = &without_limit else { return Err(error.into()) };
+        quota::remedy(error, node, share).await?;
+        client.remove_share(name).await?;
+    }
+    if let Some(share) = &without_limit {
+        quota::update_project(&mut client, node, share).await?;
+    }
+    print_success(format_args!("Share \"{name}\" is removed."))
+}
+
+async fn set(arguments: SetShareArguments) -> CommandResult {
+    let SetShareArguments { name, changes, policy, node } = arguments;
+    let mut client = node.connect().await?;
+    let share = find_share(&mut client, &name).await?;
+    let mut share = changes.apply_to(share);
+    let names_limit = policy.names_size_limit();
+    share.policy = Some(policy.apply_to(share.policy.unwrap_or_default()));
+    if let Err(error) = client.put_share(pb::Put::Change, share.clone()).await {
+        quota::remedy(error, &node, &share).await?;
+        client.put_share(pb::Put::Change, share.clone()).await?;
+    }
+    verify_options(&mut client, &share).await?;
+    if names_limit {
+        enforce_limit(&mut client, &node, &share).await?;
+    }
+    overlap::warn(&mut client, Some(&name)).await;
+    print_success(format_args!(
+        "Share \"{name}\" is changed, for clients that connect to it from now on."
+    ))
+}
+
+/// Sets a quota that the node cannot, and warns if the storage still has none.
+async fn enforce_limit(
+    client: &mut AdminClient,
+    node: &NodeSelector,
+    share: &pb::Share,
+) -> CommandResult {
+    quota::update_project(client, node, share).await?;
+    if quota::limit_of(share).is_some() && !client.share_quota(share.name.clone()).await?.enforced {
+        eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
+    }
+    Ok(())
+}
+
+/// Reports options that have no effect. A node of an earlier release ignores the fields that it does not know, and reports success.
+async fn verify_options(client: &mut AdminClient, requested: &pb::Share) -> CommandResult {
+    let options = [host_options::describe(requested), policy_options::describe(requested)].concat();
+    if options.is_empty() {
+        return Ok(());
+    }
+    let shares = client.shares().await?;
+    let stored = shares.iter().find(|share| share.name == requested.name);
+    // The node normalizes networks, so the text of a policy may differ. A node that returns a policy has stored all of it.
+    let is_stored = |stored: &pb::Share| {
+        host_options::describe(stored) == host_options::describe(requested)
+            && (stored.policy.is_some() || policy_options::describe(requested).is_empty())
+    };
+    if stored.is_some_and(is_stored) {
+        return Ok(());
+    }
+    Err(anyhow!(
+        "share \"{}\" is stored without {}. Update and restart all nodes, then use `holdfast share set`",
+        requested.name,
+        options.join(", ")
+    ))
+}
+
+const COLUMNS: TableColumns<'static, pb::Share> = &[
+    ("NAME", |share| share.name.clone()),
+    ("VOLUME", |share| share.volume.to_string()),
+    ("PATH", |share| share.path.clone()),
+    ("OPTIONS", |share| describe_options(share).join(", ")),
+    ("COMMENT", |share| share.comment.clone()),
+];
+
+fn format_share(share: &pb::Share) -> String {
+    let mut properties = vec![format!("volume {}", share.volume)];
+    if !share.path.is_empty() {
+        properties.push(format!("path {}", share.path));
+    }
+    properties.extend(describe_options(share));
+    if !share.comment.is_empty() {
+        properties.push(share.comment.clone());
+    }
+    format!("{}  {}", share.name, properties.join(", "))
+}
+
+fn describe_options(share: &pb::Share) -> Vec<String> {
+    let available = format!("continuously available ({} s)", share.ca_timeout_millis / 1000);
+    let options = [
+        (share.continuously_available, available),
+        (share.encrypt, "encrypted".to_owned()),
+        (share.read_only, "read-only".to_owned()),
+        (share.accept_unsigned, "accepts unsigned requests".to_owned()),
+        (share.follow_links, "follows symbolic links".to_owned()),
+        (share.record_durable_first, "records durable handles first".to_owned()),
+        (share.hide_unreadable, "hides what a user may not read".to_owned()),
+        (share.timed, format!("fenced by time alone: {TIMED_FENCING_WARNING}")),
+    ];
+    let enabled = options.into_iter().filter(|(is_on, _)| *is_on).map(|(_, option)| option);
+    enabled.chain(host_options::describe(share)).chain(policy_options::describe(share)).collect()
+}
+
+/// A share as JSON. `fencing` is "proof" or "timed", as for `share add`.
+fn share_json(share: &pb::Share) -> Value {
+    json!({
+        "name": share.name,
+        "volume": share.volume,
+        "path": share.path,
+        "comment": share.comment,
+        "continuously_available": share.continuously_available,
+        "ca_timeout_millis": share.ca_timeout_millis,
+        "encrypt": share.encrypt,
+        "read_only": share.read_only,
+        "accept_unsigned": share.accept_unsigned,
+        "follow_links": share.follow_links,
+        "record_durable_first": share.record_durable_first,
+        "hide_unreadable": share.hide_unreadable,
+        "fencing": if share.timed { "timed" } else { "proof" },
+        "file_mode": host_options::format_mode(share.file_mode),
+        "directory_mode": host_options::format_mode(share.directory_mode),
+        "directory_leases": host_options::directory_leases_name(share),
+        "policy": policy_options::to_json(share),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct TestCommandLine {
+        #[command(flatten)]
+        changes: ShareChanges,
+    }
+
+    fn apply_arguments(arguments: &[&str]) -> Option<pb::Share> {
+        let before = pb::Share {
+            policy: None,
+            name: "data".to_owned(),
+            comment: "plans".to_owned(),
+            volume: 2,
+            path: "below".to_owned(),
+            continuously_available: true,
+            encrypt: true,
+            read_only: false,
+            ca_timeout_millis: 5_000,
+            timed: true,
+            accept_unsigned: true,
+            follow_links: true,
+            record_durable_first: true,
+            hide_unreadable: false,
+            file_mode: Some(0o640),
+            directory_mode: None,
+            directory_leases: DirectoryLeases::Always as u32,
+        };
+        let line = TestCommandLine::try_parse_from(["set"].iter().chain(arguments).copied());
+        line.ok().map(|line| line.changes.apply_to(before))
+    }
+
+    #[test]
+    fn modes_and_directory_leases_are_set_kept_and_reset() {
+        let listed = |arguments: &[&str]| {
+            apply_arguments(arguments).map(|share| host_options::describe(&share))
+        };
+        assert_eq!(listed(&["--encrypt"]).unwrap(), ["file mode 0640", "directory leases always"]);
+        let arguments = ["--file-mode=default", "--directory-mode=770", "--directory-leases=auto"];
+        assert_eq!(listed(&arguments).unwrap(), ["directory mode 0770"]);
+        assert_eq!(listed(&["--file-mode=0680"]), None);
+        assert_eq!(listed(&["--directory-leases=no"]), None);
+    }
+
+    #[test]
+    fn share_settings_that_are_not_given_stay() {
+        let other =
+            apply_arguments(&["--accept-unsigned=false", "--follow-links", "false"]).unwrap();
+        assert!(!other.accept_unsigned && !other.follow_links);
+        let same = apply_arguments(&["--encrypt"]).unwrap();
+        assert!(same.accept_unsigned && same.follow_links && same.record_durable_first);
+        assert_eq!((&*same.name, &*same.comment, &*same.path), ("data", "plans", "below"));
+        assert_eq!((same.volume, same.ca_timeout_millis), (2, 5_000));
+        assert!(same.continuously_available && same.encrypt && !same.read_only && same.timed);
+        let expected = pb::Share { encrypt: false, read_only: true, ..same.clone() };
+        assert_eq!(apply_arguments(&["--encrypt", "false", "--read-only"]), Some(expected));
+        let expected = pb::Share {
+            continuously_available: false,
+            timed: false,
+            comment: String::new(),
+            ca_timeout_millis: 7_000,
+            ..same
+        };
+        let arguments = "--not-continuously-available --fencing proof --ca-timeout 7 --comment=";
+        let arguments: Vec<&str> = arguments.split(' ').collect();
+        assert_eq!(apply_arguments(&arguments), Some(expected));
+        assert_eq!(apply_arguments(&[]), None, "nothing is to change");
+    }
+}

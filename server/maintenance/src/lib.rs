@@ -1,0 +1,13 @@
+//! What root does beside a node: the mount helper, and the service for notifications, scrubs and backups, with the commands
+//! that do the same work on request.
+
+pub mod backup;
+mod incident;
+pub mod local_node;
+pub mod mount_helper;
+pub mod quota;
+pub mod scrub;
+pub mod service;
+mod state_directory;
+pub mod tree_copy;
+pub mod volume_job;
