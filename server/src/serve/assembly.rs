@@ -57,9 +57,10 @@ use tokio::time::timeout;
 
 use super::faults::ProcessFaultInjector;
 use super::readmission::StorageReadmission;
+use super::resources::{ProcessResources, node_identity};
 use super::storage::{VolumeError, VolumeManager, VolumeMap};
 use super::systemd::SystemdNotifier;
-use super::{ProcessResources, moving_volumes, node_identity, process, watchdog_device};
+use super::{moving_volumes, process, watchdog_device};
 
 /// Why a node has shut down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

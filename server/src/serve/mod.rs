@@ -12,29 +12,24 @@ mod moving_volumes;
 mod ownership;
 mod process;
 mod readmission;
+mod resources;
 mod storage;
 mod systemd;
 mod token_revocation;
 mod watchdog_device;
 
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_cluster::clock::HostClock;
-use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{SnapshotConfig, StartError};
 use holdfast_cluster::version;
+use holdfast_host::build_info;
 use holdfast_host::config::{ConfigError, NodeConfig};
-use holdfast_host::data_directory::{
-    DataDirectory, DataDirectoryError, DataDirectoryLock, IncarnationLock, ProcessStamp,
-};
-use holdfast_host::fence::declared_watchdog_seconds;
-use holdfast_host::random::HostRandom;
-use holdfast_proto::types::VolumeId;
+use holdfast_host::data_directory::DataDirectoryError;
 use holdfast_system::service_manager;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::log::log_to_stderr;
@@ -42,6 +37,7 @@ use holdfast_terminal::node_selector::ConfigFileArgument;
 use holdfast_vfs::local::BLOCKING_THREADS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::resources::acquire_resources;
 use assembly::ShutdownReason;
 pub use faults::{FreezeArguments, freeze_process};
 
@@ -121,15 +117,6 @@ fn is_permanent(error: &anyhow::Error) -> bool {
         )
 }
 
-/// The data directory, which stays locked until this process exits, and the identity of the process.
-struct ProcessResources {
-    data_directory: DataDirectory,
-    incarnation_lock: IncarnationLock,
-    stamp: ProcessStamp,
-    /// Where this process listens for the other nodes.
-    peer_address: SocketAddr,
-}
-
 async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<ShutdownReason> {
     // `systemctl reload` sends SIGHUP, which would end a node that has no certificates to reload.
     let _hangup = signal(SignalKind::hangup())?;
@@ -139,7 +126,7 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
         node = config.id.0,
         folder = %config.data_directory.display(),
         pid = resources.stamp.pid,
-        version = crate::VERSION.as_str(),
+        version = build_info::describe(build_info::VERSION, build_info::commit(), version::NEWEST),
         "starting"
     );
     let mut terminate = signal(SignalKind::terminate())?;
@@ -172,68 +159,13 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
     result
 }
 
-/// Locks the data directory, and takes the lock of a new incarnation.
-fn acquire_resources(
-    config: &NodeConfig,
-    peer_address: SocketAddr,
-) -> anyhow::Result<ProcessResources> {
-    let data_directory = DataDirectory::at(&config.data_directory);
-    data_directory.check_initialized()?;
-    ownership::check(&data_directory)?;
-    let directory_lock = DataDirectoryLock::acquire(&data_directory)?;
-    data_directory
-        .write_pid()
-        .map_err(|error| anyhow!("{}: {error}", data_directory.pid_file().display()))?;
-    let stamp = ProcessStamp::of_this_process()?;
-    let incarnation_lock = IncarnationLock::create(&data_directory, &stamp, &HostRandom)
-        .map_err(|error| anyhow!("{}: {error}", data_directory.incarnation_locks().display()))?;
-    // Other nodes take the released locks as proof that this process has exited. A storage call that hangs may outlive
-    // everything else in it.
-    let kept = directory_lock.keep_until_exit().and_then(|()| incarnation_lock.keep_until_exit());
-    kept.map_err(|error| {
-        anyhow!("mapping the locks in {}: {error}", data_directory.path().display())
-    })?;
-    Ok(ProcessResources { data_directory, incarnation_lock, stamp, peer_address })
-}
-
-/// The identity with which this incarnation joins.
-fn node_identity(config: &NodeConfig, resources: &ProcessResources) -> NodeIdentity {
-    let address = config.smb_listen.first().map(ToString::to_string).unwrap_or_default();
-    let needs_fence_command = |volume: &VolumeId| config.fence.requires_command_proof(*volume);
-    let all_by_command =
-        !config.volumes.is_empty() && config.volumes.keys().all(needs_fence_command);
-    let volumes_by_command = config
-        .volumes
-        .keys()
-        .copied()
-        .filter(|volume| !all_by_command && needs_fence_command(volume));
-    NodeIdentity {
-        name: config.name.clone(),
-        smb_address: address,
-        peer_address: resources.peer_address.to_string(),
-        dns_name: config.peer_listen.dns_name().map(ToString::to_string).unwrap_or_default(),
-        boot_id: resources.stamp.boot_id.clone(),
-        pid: resources.stamp.pid,
-        process_start: resources.stamp.process_start,
-        lock_path: resources.incarnation_lock.path().to_string_lossy().into_owned(),
-        machine_version: version::NEWEST,
-        // Filled in later, from the data directory.
-        data_directory_id: None,
-        requires_fence_command: all_by_command,
-        fence_command_volumes: volumes_by_command.collect(),
-        // Filled in later, when the volumes are mounted.
-        storage_clients: Vec::new(),
-        watchdog_seconds: config.fence.watchdog.as_ref().map_or(0, declared_watchdog_seconds),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs::{self, File};
     use std::io::Write;
 
     use holdfast_admin::AdminClient;
-    use holdfast_host::data_directory::InitMode;
+    use holdfast_host::data_directory::{DataDirectory, InitMode};
     use holdfast_proto::types::Guid;
     use rustix::fs::{Mode, OFlags};
     use tempfile::TempDir;

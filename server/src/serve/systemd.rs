@@ -155,13 +155,6 @@ mod tests {
 
     use super::*;
 
-    fn received(socket: &UnixDatagram) -> String {
-        let mut buffer = [0; 1024];
-        socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-        let length = socket.recv(&mut buffer).unwrap();
-        String::from_utf8(buffer[..length].to_vec()).unwrap()
-    }
-
     #[test]
     fn an_arbiter_is_up_during_an_outage_of_the_servers() {
         let nodes = vec![pb::Node { id: 3, role: "arbiter".to_owned(), ..Default::default() }];
