@@ -22,6 +22,22 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
     ("server/smb/src/handlers", &["openraft", "vfs::local", "vfs::memory"], "handlers know ports"),
     ("server/node/src/gate", &["NtStatus", "holdfast_proto::msg"], "the gate knows no messages"),
     ("server/node/src/access", &["NtStatus"], "access control lists are pure"),
+    (
+        "server/keeper/src",
+        &["tokio::time", "spawn", "shared_ticks", "std::fs"],
+        "the keeper has ports",
+    ),
+    (
+        "server/mounter/src/driver",
+        &["std::fs", "std::thread", "rustix", "LocalHost."],
+        "drivers have a port",
+    ),
+    (
+        "server/mounter/src/volume",
+        &["use std::fs", "std::thread", "rustix", "LocalHost."],
+        "volumes have a port",
+    ),
+    ("sim/enumeration", &["#[path", "extern crate"], "the enumeration links the product"),
     ("proto/client", PRODUCT_CRATES, "clients must be able to disagree with the server"),
     ("proto/model", PRODUCT_CRATES, "a mistake that model and server share is invisible"),
     ("sim/src/clients", SERVER_CRATES, "clients must be able to disagree with the server"),
@@ -44,6 +60,7 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_doctor",
     "holdfast_rpc",
     "holdfast_node",
+    "holdfast_keeper",
     "holdfast_auth",
     "holdfast_host",
     "holdfast_device",
@@ -53,7 +70,7 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_machine",
 ];
 const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(9).0;
-const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(18).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(19).0;
 
 /// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
 /// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates
@@ -91,7 +108,6 @@ const NODE_LAYERS: &[&str] = &[
     "wildcard",
     "tunnel_cache",
     "offload_tokens",
-    "storage_health",
     "connection session",
     "home_directories",
     "time_machine",

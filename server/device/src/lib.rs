@@ -59,7 +59,6 @@ pub struct VolumeGrant {
     /// An administrator has accepted the loss of data: this host's copy is used even if the device calls it outdated.
     pub is_forced: bool,
     /// `None` for a grant from before state machine version 24, whose reservation key names no cluster.
-    #[serde(default)]
     pub cluster: Option<GrantingCluster>,
 }
 
@@ -82,10 +81,8 @@ pub struct DeviceStatus {
     /// `None` for a device that is not replicated.
     pub copies: Option<CopyState>,
     /// The hosts are connected, both have a disk, and the device has found that this copy is not older than the peer's.
-    #[serde(default)]
     pub is_confirmed_by_peer: bool,
     /// The size of a shared device as this host sees it. A host that has not seen it grow cannot mount it.
-    #[serde(default)]
     pub size_bytes: Option<u64>,
 }
 

@@ -3,11 +3,11 @@
 use holdfast_device::{DeviceError, DeviceKind};
 
 use crate::MovingVolume;
+use crate::conflicts::{self, MountSource, Placement};
 use crate::driver;
-use crate::host::conflicts::{self, MountSource, Placement};
-use crate::host::mount_table::MountTable;
-use crate::host::superblock::Superblock;
-use crate::host::{file_system, in_thread};
+use crate::host::{
+    BlockDevices, FileSystems, Files, LocalHost, Superblock, file_system, in_thread,
+};
 
 /// Returns each problem of the volume on this host, with its remedy. Checks that need root are skipped for other users.
 pub async fn check(volume: &MovingVolume) -> Vec<String> {
@@ -18,26 +18,29 @@ pub async fn check(volume: &MovingVolume) -> Vec<String> {
 
 fn find_problems(volume: &MovingVolume) -> Result<Vec<String>, DeviceError> {
     if volume.device.kind == DeviceKind::Emulated {
-        return Ok(conflicts::missing_mount_point(&volume.mount_point).into_iter().collect());
+        return Ok(conflicts::missing_mount_point(&LocalHost, &volume.mount_point)
+            .into_iter()
+            .collect());
     }
-    let survey = driver::for_volume(volume)?.survey();
+    let survey = driver::for_volume(&LocalHost, volume)?.survey();
     let mut problems = survey.problems;
     problems.extend(file_system::check_options(volume.device.mount_options.as_deref()));
 
     let mut superblock = None;
     if let Some(device) = survey.device.as_deref().filter(|_| survey.is_readable) {
-        match Superblock::read(device) {
+        match LocalHost.read_superblock(device) {
             Ok(Some(found)) => superblock = Some(found),
             Ok(None) => problems.push(Superblock::missing(device)),
             Err(error) => problems.push(error.0),
         }
     }
     let placement = Placement {
-        mount_point: file_system::resolve(&volume.mount_point),
+        host: &LocalHost,
+        mount_point: LocalHost.resolve(&volume.mount_point),
         source: MountSource::of(&volume.device.kind, survey.device),
         mount_device: None,
     };
-    problems.extend(conflicts::find(&placement, &MountTable::read()?, superblock.as_ref())?);
+    problems.extend(conflicts::find(&placement, &LocalHost.mount_table()?, superblock.as_ref())?);
     Ok(problems)
 }
 

@@ -14,7 +14,7 @@ use holdfast_device::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::host::{Context, in_thread, json_file};
+use crate::host::{Context, LocalHost, in_thread, json_file};
 
 const RECORD_FILE: &str = "emulated-device.json";
 const LOCK_FILE: &str = "emulated-device.lock";
@@ -63,7 +63,7 @@ impl EmulatedDevice {
 
     /// Takes no lock, so that a node that is frozen during an inspection does not block the others.
     fn read(&self) -> Result<Record, DeviceError> {
-        Ok(json_file::read(&self.record_file())?.unwrap_or_default())
+        Ok(json_file::read(&LocalHost, &self.record_file())?.unwrap_or_default())
     }
 
     fn update(
@@ -78,7 +78,7 @@ impl EmulatedDevice {
         lock.lock().cannot("lock", &lock_file)?;
         let mut record = self.read()?;
         change(&mut record)?;
-        json_file::write(&self.record_file(), &record)
+        json_file::write(&LocalHost, &self.record_file(), &record)
     }
 
     fn take(&self, record: &mut Record, epoch: u64) -> Result<(), DeviceError> {

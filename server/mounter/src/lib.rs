@@ -1,15 +1,16 @@
 //! The devices of moving volumes: their drivers, the root helper that runs them, and its client.
 //!
-//! From the lowest layer: `host` wraps the kernel and programs, `driver` takes and releases each kind of device, `volume`
+//! From the lowest layer: `host` is the port to the kernel and programs, `driver` takes and releases each kind of device, `volume`
 //! adds the mount and its record, and `helper` connects the unprivileged node with those. Everything below `helper`
 //! blocks, for as long as the storage does.
 
 mod check;
+mod conflicts;
 mod driver;
 mod emulated;
 mod evictable_lock;
 mod helper;
-mod host;
+pub mod host;
 mod risks;
 pub mod scrub;
 mod trust;
@@ -27,6 +28,7 @@ pub use helper::{HelperDevice, drbd_fence_peer, serve};
 pub use host::program::Program;
 pub use risks::find_risks;
 pub use trust::{NodeIds, check_configuration_access};
+pub use volume::Volume;
 
 /// The helper's socket. Its directory also holds the records of the mounts, so it must outlive the helper, but not a boot.
 pub const SOCKET: &str = "/run/holdfast-mount/socket";

@@ -10,9 +10,7 @@ use holdfast_device::{DeviceError, DeviceKind};
 
 use crate::MovingVolume;
 use crate::driver::drbd::{Version, loaded_version};
-use crate::host::mount_table::MountTable;
-use crate::host::program::Program;
-use crate::host::{self, file_system};
+use crate::host::{FileSystems, Files, LocalHost, Program, Threads};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The resynchronization that follows has no limit.
@@ -34,8 +32,8 @@ pub enum ScrubOutcome {
 
 /// True if the volume is mounted here, and its file system has checksums of its data.
 pub fn has_checksums(volume: &MovingVolume) -> Result<bool, DeviceError> {
-    let table = MountTable::read()?;
-    let mount = table.top_at(&file_system::resolve(&volume.mount_point));
+    let table = LocalHost.mount_table()?;
+    let mount = table.top_at(&LocalHost.resolve(&volume.mount_point));
     Ok(mount.is_some_and(|mount| mount.fs_type == "btrfs"))
 }
 
@@ -57,7 +55,7 @@ pub fn scrub(volume: &MovingVolume, announce: impl Fn(&str)) -> Result<ScrubOutc
     if counts.without_checksum > 0 {
         return Ok(ScrubOutcome::NotCompared("some files have no checksums (chattr +C)"));
     }
-    if loaded_version()? != Some(Version::V8) {
+    if loaded_version(&LocalHost)? != Some(Version::V8) {
         return Ok(ScrubOutcome::NotCompared("that is done only with DRBD 8.4"));
     }
     if !was_in_sync || !mirror.state()?.is_in_sync {
@@ -152,8 +150,7 @@ impl Mirror<'_> {
     /// Fails if this host loses the volume.
     fn wait_until(&self, holds: impl Fn(&MirrorState) -> bool) -> Result<MirrorState, DeviceError> {
         loop {
-            #[expect(clippy::disallowed_methods, reason = "a scrub has a thread of its own")]
-            std::thread::sleep(POLL_INTERVAL);
+            LocalHost.sleep(POLL_INTERVAL);
             let state = self.state()?;
             if !state.is_primary {
                 return Err(DeviceError("This host is no longer DRBD's primary.".to_owned()));
@@ -180,10 +177,10 @@ impl Mirror<'_> {
     /// The helper takes the forced disconnect for a lost link: it has the log record that the peer is behind, and connects again.
     fn resynchronize(&self) -> Result<(), DeviceError> {
         drbd("drbdadm", &["disconnect", "--force", self.resource])?;
-        let deadline = host::now() + RECONNECT_LIMIT;
+        let deadline = LocalHost.now() + RECONNECT_LIMIT;
         let is_repaired = |state: &MirrorState| state.is_in_sync && state.out_of_sync_bytes == 0;
-        let state =
-            self.wait_until(|it| is_repaired(it) || !it.is_connected && host::now() > deadline)?;
+        let state = self
+            .wait_until(|it| is_repaired(it) || !it.is_connected && LocalHost.now() > deadline)?;
         if !is_repaired(&state) {
             let problem = "The standby's copy differs, and has not connected for its repair.";
             return Err(DeviceError(problem.to_owned()));

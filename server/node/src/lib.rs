@@ -36,7 +36,6 @@ pub mod server_identity;
 pub mod service;
 pub mod session;
 pub mod snapshots;
-pub mod storage_health;
 pub mod takeover;
 pub mod tasks;
 #[cfg(any(test, feature = "testing"))]
@@ -61,6 +60,8 @@ use holdfast_auth::{
 use holdfast_cluster::command::{ClientPath, NtlmRule};
 use holdfast_host::addresses::{InterfaceAddress, NodeAddresses};
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditLog};
+pub use holdfast_keeper::storage_health;
+use holdfast_keeper::storage_health::StorageHealth;
 use holdfast_proto::types::{ClientGuid, SessionId, ShareId, VolumeId};
 use holdfast_vfs::IoIssuer;
 use holdfast_vfs::{VfsError, VfsResult};
@@ -85,7 +86,6 @@ use crate::planned_stop::PlannedStops;
 use crate::ports::{Clock, Cluster, RandomSource, Vfs};
 use crate::service::{ProblemReporter, ServiceState};
 use crate::session::SessionTable;
-use crate::storage_health::StorageHealth;
 use crate::time_machine::BackupUsageCache;
 use crate::tunnel_cache::TunnelCache;
 use crate::volume::{PermittedVolume, Volume, VolumeTable};
@@ -395,27 +395,10 @@ impl Node {
         !self.service.is_draining() && self.storage_health.has_only_detached_volumes()
     }
 
-    /// True if the log gives this incarnation a floating address that follows the volume.
-    fn holds_address_of(&self, volume: VolumeId) -> bool {
-        let state = self.cluster.state();
-        let own = Some(self.cluster.incarnation());
-        let mut addresses = state.addresses().iter();
-        addresses.any(|(_, it)| it.holder == own && state.followed_volume(it) == Some(volume))
-    }
-
     /// The moving volume with which a floating address moves.
     fn volume_followed_by(&self, address: IpAddr) -> Option<VolumeId> {
         let state = self.cluster.state();
         state.followed_volume(state.addresses().get(address)?)
-    }
-
-    /// Closes the connections of sessions that use a volume, so that their clients reclaim their opens on another node.
-    fn disconnect_clients_of(&self, volume: VolumeId, reason: &'static str) {
-        for session in self.sessions.all().iter().filter(|session| session.uses_volume(volume)) {
-            for connection in session.connections() {
-                connection.close(reason);
-            }
-        }
     }
 
     /// Registers a new connection. If there are too many, the oldest one without a logon is closed,

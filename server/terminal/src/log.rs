@@ -11,12 +11,13 @@ const DEFAULT_LOG_FILTER: &str =
 /// Environment variable with the log levels.
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 /// The crates that the log target `holdfast_server` includes, as `holdfast_NAME`.
-const SERVER_CRATES: [&str; 14] = [
+const SERVER_CRATES: [&str; 15] = [
     "admin",
     "auth",
     "cli",
     "doctor",
     "host",
+    "keeper",
     "keeper",
     "maintenance",
     "node",

@@ -22,6 +22,9 @@ pub enum Phase {
     Founding,
     /// `holdfast cluster recover` has run on the host with the stale copy. Then the other host boots.
     Recovering,
+    /// A cluster of release 0.4.0 was stopped while its owner wrote alone, and is updated. The host with the outdated copy boots
+    /// first. This phase has a test of its own, and is no part of the search of pairs.
+    Updating,
 }
 
 /// When the second fault strikes. A number counts the steps that the hosts and the log have taken.
@@ -106,7 +109,8 @@ impl FromStr for Case {
             let found = Fault::all(device_type).into_iter().find(|it| it.to_string() == name);
             found.ok_or_else(|| format!("`{name}` is not a fault of {device}"))
         };
-        let phase = find_named(phase, device_type.phases())?;
+        let updating = (device_type == DeviceType::Drbd).then_some(Phase::Updating);
+        let phase = find_named(phase, device_type.phases().chain(updating))?;
         let mut case = Case { device_type, phase, first: None, second: None };
         if let [first, ..] = faults {
             case.first = Some((step, fault(first)?));

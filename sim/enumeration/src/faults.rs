@@ -160,7 +160,7 @@ pub struct Snapshots {
 
 /// A fault that has struck. Dropping it begins the repair.
 pub struct ActiveFault {
-    _repair: real_tokio::sync::oneshot::Sender<()>,
+    _repair: tokio::sync::oneshot::Sender<()>,
 }
 
 impl Fault {
@@ -184,7 +184,7 @@ impl Fault {
         );
         let replacement = self.replacement_disk(snapshots);
         let generation = world::with(|world| world.log.volume().and_then(|it| it.generation));
-        let (_repair, mut repair) = real_tokio::sync::oneshot::channel();
+        let (_repair, mut repair) = tokio::sync::oneshot::channel();
         Process::current().spawn(async move {
             let is_process = matches!(part, Part::Node(_) | Part::Helper(_));
             let is_repair_due = match kind {

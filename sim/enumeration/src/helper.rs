@@ -12,10 +12,9 @@ use holdfast_device::{
     AttachError, CopyPolicy, DetachMode, DeviceError, DeviceKind, DeviceSettings, DeviceStatus,
     OwnershipAnswer, OwnershipQuery, VolumeDevice, VolumeGrant,
 };
-use holdfast_mounter::MovingVolume;
+use holdfast_mounter::{MovingVolume, Volume};
 
-use crate::helper_volume::Volume;
-use crate::host::{DRBD_RESOURCE, MOUNT_POINT, SHARED_DISK};
+use crate::host::{DRBD_RESOURCE, MOUNT_POINT, ModelHost, SHARED_DISK};
 use crate::rules::Rule;
 use crate::runtime::Process;
 use crate::runtime::threads::run_blocking;
@@ -29,7 +28,7 @@ const HANDLER_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Helper {
     volume: Volume,
     /// Held by the thread of an inspection.
-    inspection: Arc<real_tokio::sync::Mutex<()>>,
+    inspection: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Helper {
@@ -55,7 +54,7 @@ impl Helper {
                 }
             }
         };
-        real_tokio::select! {
+        tokio::select! {
             biased;
             status = inspection => status,
             stalled = stall => stalled,
@@ -84,7 +83,8 @@ pub async fn run(host: usize) {
     };
     let device = DeviceSettings { kind, mount_options: None };
     let settings = MovingVolume { id: VOLUME.0, mount_point: MOUNT_POINT.into(), device };
-    let volume = Volume::open(settings, Path::new("/run")).expect("the record can be read");
+    let volume =
+        Volume::open(&ModelHost, settings, Path::new("/run")).expect("the record can be read");
     let helper = Rc::new(Helper { volume, inspection: Default::default() });
     world::with(|world| world.hosts[host].helper_state = Some(Rc::clone(&helper)));
 

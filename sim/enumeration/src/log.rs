@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_machine::command::{
-    ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
-    VolumeStep,
+    ClusterCommand, ClusterTimers, Command, DeviceReport, FenceProof, NodeIdentity,
+    NodeIncarnation, SubmitId, VolumeStep,
 };
 use holdfast_machine::outcome::Outcome;
 use holdfast_machine::state::{ClusterState, CommandEntry, MovingVolume, NodeStatus};
-use holdfast_machine::version::NEWEST;
+use holdfast_machine::version::RELEASE_0_4;
 use holdfast_proto::types::{Guid, Incarnation, NodeId};
 
 use crate::faults::Part;
 use crate::oracles::Oracle;
 use crate::runtime::now;
-use crate::world::{self, OWNER, VOLUME, World};
+use crate::world::{self, OWNER, STANDBY, VOLUME, World};
 
 const LEASE_LENGTH: Duration = Duration::from_millis(1500);
 const SUSPECT_AFTER: Duration = Duration::from_millis(875);
@@ -155,11 +155,12 @@ impl World {
         }
     }
 
-    /// Begins an incarnation for the node process of `host`.
-    pub fn join(&mut self, host: usize) -> NodeIncarnation {
+    /// Begins an incarnation for the node process of `host`, whose program has `version`.
+    pub fn join(&mut self, host: usize, version: u32) -> NodeIncarnation {
         let node = self.log.node_ids[host];
         let boot_id = self.hosts[host].boot_id.to_string();
-        let identity = NodeIdentity { machine_version: NEWEST, boot_id, ..NodeIdentity::default() };
+        let identity =
+            NodeIdentity { machine_version: version, boot_id, ..NodeIdentity::default() };
         let join = Command::Cluster(ClusterCommand::JoinNode {
             node,
             identity,
@@ -172,14 +173,30 @@ impl World {
         self.log.members.push(member);
         let outcome = self.commit(host, NodeIncarnation { node, number: Incarnation(0) }, join);
         assert!(self.log.state.is_active(incarnation), "the join is refused: {outcome:?}");
-        if self.log.state.version() < NEWEST {
+        if self.log.state.version() < version {
             self.commit(
                 host,
                 incarnation,
-                Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST }),
+                Command::Cluster(ClusterCommand::ActivateVersion { version }),
             );
         }
         incarnation
+    }
+
+    /// Appends what nodes of release 0.4.0 have submitted until their owner served without its peer.
+    pub fn append_entries_of_release_0_4(&mut self) {
+        let incarnations = [OWNER, STANDBY].map(|host| self.join(host, RELEASE_0_4));
+        let report = DeviceReport { is_replicated: true, ..DeviceReport::default() };
+        for (host, step) in [
+            (OWNER, VolumeStep::ReportDevice { report: report.clone() }),
+            (STANDBY, VolumeStep::ReportDevice { report }),
+            (OWNER, VolumeStep::Serve { generation: None }),
+            (OWNER, VolumeStep::ConfirmOwner),
+        ] {
+            let change = ClusterCommand::ChangeVolume { volume: VOLUME, epoch: 1, step };
+            let outcome = self.commit(host, incarnations[host], Command::Cluster(change));
+            assert_eq!(outcome, Outcome::Done);
+        }
     }
 
     /// An active incarnation that is in contact, and its host.

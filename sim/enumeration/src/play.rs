@@ -64,7 +64,7 @@ pub fn play(case: Case, settings: Settings) -> Played {
     let script = direct(case, Rc::clone(&played));
     runtime::run(async {
         Process::current().spawn(pass_time());
-        real_tokio::select! {
+        tokio::select! {
             biased;
             () = world::until(|world| world.oracles.violation.is_some()) => {}
             () = script => {}
@@ -193,7 +193,6 @@ impl World {
         metadata.uuids.diverge(uuid);
         metadata.out_of_sync.insert(write.block());
         self.oracles.acknowledged.insert(write.block());
-        self.forget_which_copy_is_newer();
     }
 }
 
@@ -227,8 +226,12 @@ async fn enter(phase: Phase) {
         Phase::Moving => return request_move(STANDBY),
         Phase::Resynchronizing => vec![cut_power(STANDBY)],
         Phase::Starting => vec![cut_power(OWNER), cut_power(STANDBY)],
-        Phase::Founding => {
+        Phase::Founding | Phase::Updating => {
             world::with(World::let_owner_write_alone);
+            world::with(match phase {
+                Phase::Founding => World::forget_which_copy_is_newer,
+                _ => World::append_entries_of_release_0_4,
+            });
             let effect = cut_power(OWNER);
             server::apply_power(STANDBY);
             vec![effect]
@@ -269,7 +272,9 @@ fn pause_limit(fault: Fault) -> Duration {
 
 async fn direct(case: Case, played: Rc<RefCell<Played>>) {
     let snapshots = match case.phase {
-        Phase::Founding => Snapshots { older: take_snapshots(), slightly_older: take_snapshots() },
+        Phase::Founding | Phase::Updating => {
+            Snapshots { older: take_snapshots(), slightly_older: take_snapshots() }
+        }
         _ => start_cluster().await,
     };
     world::with(|world| {

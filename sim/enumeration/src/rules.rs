@@ -31,6 +31,14 @@ pub enum Rule {
     SupersededCopyIsDiscarded,
     /// A copy of the wrong generation does not connect, unless it is overwritten as a whole.
     RejectedCopyIsDistrusted,
+    /// A node starts its keeper only when all members are updated.
+    NodeWaitsForUpdate,
+    /// The source of random numbers does not repeat itself.
+    GenerationsAreRandom,
+    /// A node keeps a volume open until its keeper removes it.
+    NodeKeepsVolumeOpen,
+    /// Only the keeper lets clients use a moving volume.
+    OnlyKeeperAdmitsClients,
 }
 
 impl World {

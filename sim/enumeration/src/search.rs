@@ -62,6 +62,14 @@ impl Search {
         results.into_iter().map(|(_, case, played)| (case, played)).collect()
     }
 
+    /// Plays one phase without faults, and with each single fault.
+    pub fn run_singles(&self, phase: Case, coverage: Coverage) -> Vec<(Case, Played)> {
+        let played = self.play(phase);
+        let mut results = self.play_all(singles(phase, &played, coverage));
+        results.push((phase, played));
+        results
+    }
+
     /// Plays the phases without faults, the single faults, and the pairs.
     pub fn run(&self, coverage: Coverage) -> Vec<(Case, Played)> {
         let without_faults = |device_type: DeviceType| {

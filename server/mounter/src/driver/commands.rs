@@ -7,15 +7,14 @@ use std::time::Duration;
 use holdfast_device::{DetachMode, DeviceCommands, DeviceError, VolumeGrant};
 
 use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
-use crate::host::mount_table::MountTable;
-use crate::host::program::{self, Program};
-use crate::host::{block_device, file_system, is_root, retry_briefly};
+use crate::host::{Host, Program, retry_briefly};
 use crate::{FenceTest, MovingVolume};
 
 /// For `fence`, `attach`, `mount` and `detach`. A cloud can take a minute to move a disk.
 const TIME_LIMIT: Duration = Duration::from_secs(300);
 
 pub struct CommandDriver {
+    host: &'static dyn Host,
     volume: u64,
     mount_point: PathBuf,
     commands: DeviceCommands,
@@ -24,9 +23,14 @@ pub struct CommandDriver {
 }
 
 impl CommandDriver {
-    pub fn new(volume: &MovingVolume, commands: &DeviceCommands) -> CommandDriver {
+    pub fn new(
+        host: &'static dyn Host,
+        volume: &MovingVolume,
+        commands: &DeviceCommands,
+    ) -> CommandDriver {
         let mount_point = volume.mount_point.clone();
         CommandDriver {
+            host,
             volume: volume.id,
             mount_point,
             commands: commands.clone(),
@@ -35,23 +39,30 @@ impl CommandDriver {
     }
 
     fn program(&self, words: &[String], epoch: Option<u64>) -> Result<Program, DeviceError> {
-        Ok(Program::new(trusted_program(words)?, &words[1..])
+        Ok(Program::new(self.trusted_program(words)?, &words[1..])
             .env("HOLDFAST_VOLUME", self.volume.to_string())
             .env("HOLDFAST_EPOCH", epoch.unwrap_or(0).to_string())
             .env("HOLDFAST_MOUNT_POINT", &self.mount_point))
+    }
+
+    fn trusted_program<'w>(&self, words: &'w [String]) -> Result<&'w Path, DeviceError> {
+        let empty = || DeviceError("A command of the device is empty. Name a program.".to_owned());
+        let path = Path::new(words.first().ok_or_else(empty)?);
+        self.host.check_trusted(path)?;
+        Ok(path)
     }
 
     fn untrusted_programs(&self) -> Vec<String> {
         let DeviceCommands { fence, attach, mount, detach, check, .. } = &self.commands;
         let all = [fence, attach, detach].into_iter().chain(mount).chain(check);
         let mut problems: Vec<String> =
-            all.filter_map(|words| Some(trusted_program(words).err()?.0)).collect();
+            all.filter_map(|words| Some(self.trusted_program(words).err()?.0)).collect();
         problems.dedup();
         problems
     }
 
     fn run_check(&self, check: &[String], epoch: Option<u64>) -> Result<(), DeviceError> {
-        let outcome = self.program(check, epoch)?.run().map(drop);
+        let outcome = self.host.run(self.program(check, epoch)?);
         outcome.map_err(|error| {
             DeviceError(format!(
                 "{error} This host cannot attach the volume until that check succeeds."
@@ -64,19 +75,12 @@ impl CommandDriver {
         if self.commands.path.is_some() {
             return Ok(self.is_device_missing() || self.has_attach_failed.load(Ordering::Relaxed));
         }
-        Ok(MountTable::read()?.top_at(&file_system::resolve(&self.mount_point)).is_none())
+        Ok(self.host.mount_table()?.top_at(&self.host.resolve(&self.mount_point)).is_none())
     }
 
     fn is_device_missing(&self) -> bool {
-        self.commands.path.as_deref().is_some_and(|path| block_device::number(path).is_none())
+        self.commands.path.as_deref().is_some_and(|path| self.host.device_number(path).is_none())
     }
-}
-
-fn trusted_program(words: &[String]) -> Result<&Path, DeviceError> {
-    let empty = || DeviceError("A command of the device is empty. Name a program.".to_owned());
-    let path = Path::new(words.first().ok_or_else(empty)?);
-    program::check_trusted(path)?;
-    Ok(path)
 }
 
 impl Driver for CommandDriver {
@@ -106,13 +110,14 @@ impl Driver for CommandDriver {
     /// Runs no command, because the configuration that is checked need not be root's.
     fn survey(&self) -> Survey {
         let device = self.commands.path.clone();
-        let is_readable = is_root() && !self.is_device_missing();
+        let is_readable = self.host.is_root() && !self.is_device_missing();
         Survey { problems: self.untrusted_programs(), device, is_readable, risks: Vec::new() }
     }
 
     fn acquire(&self, grant: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError> {
-        let run =
-            |words| self.program(words, Some(grant.epoch))?.time_limit(Some(TIME_LIMIT)).run();
+        let run = |words| {
+            self.host.run(self.program(words, Some(grant.epoch))?.time_limit(Some(TIME_LIMIT)))
+        };
         context.confirm_ownership()?;
         run(&self.commands.fence)?;
         if self.commands.does_attach_mount() {
@@ -130,7 +135,7 @@ impl Driver for CommandDriver {
             run(mount)?;
         }
         let Some(path) = &self.commands.path else { return Ok(()) };
-        retry_briefly(|| block_device::number(path).ok_or(())).map(drop).map_err(|()| {
+        retry_briefly(self.host, || self.host.device_number(path).ok_or(())).map(drop).map_err(|()| {
             DeviceError(format!(
                 "The attach command succeeded, but {} is not a block device. Correct the path, or make the command \
                  wait for the device.",
@@ -145,13 +150,13 @@ impl Driver for CommandDriver {
             DetachMode::Abandon => "abandon",
         };
         let detach = self.program(&self.commands.detach, epoch)?.env("HOLDFAST_DETACH", mode);
-        match detach.time_limit(Some(TIME_LIMIT)).run() {
+        match self.host.run(detach.time_limit(Some(TIME_LIMIT))) {
             // Most tools fail if there is nothing to detach, and would do so for ever.
             Err(error) if self.may_have_nothing_to_detach()? => {
                 tracing::warn!(volume = self.volume, %error, "the detach command failed, but nothing is mounted");
                 Ok(())
             }
-            outcome => outcome.map(drop),
+            outcome => outcome,
         }
     }
 

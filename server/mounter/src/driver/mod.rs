@@ -11,7 +11,7 @@ use holdfast_device::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::host::block_device;
+use crate::host::Host;
 use crate::{FenceTest, MovingVolume, Risk};
 
 /// The grant under which this host has taken a device, as far as the device can tell grants apart.
@@ -97,8 +97,8 @@ pub trait Driver: Send + Sync {
     }
 
     /// Reads from the disk that `own_disk` has named. Blocks for as long as that does.
-    fn probe(&self, disk: &Path) -> Result<(), DeviceError> {
-        block_device::probe(disk)
+    fn probe(&self, _disk: &Path) -> Result<(), DeviceError> {
+        Ok(())
     }
 
     fn survey(&self) -> Survey;
@@ -149,12 +149,17 @@ pub trait Driver: Send + Sync {
     fn test_fence(&self, claim: Option<Claim>) -> Result<FenceTest, DeviceError>;
 }
 
-pub fn for_volume(volume: &MovingVolume) -> Result<Box<dyn Driver>, DeviceError> {
+pub fn for_volume(
+    host: &'static dyn Host,
+    volume: &MovingVolume,
+) -> Result<Box<dyn Driver>, DeviceError> {
     match &volume.device.kind {
-        DeviceKind::Drbd { resource } => Ok(Box::new(drbd::DrbdDriver::new(resource))),
-        DeviceKind::Reservation { path } => Ok(Box::new(reservation::ReservationDriver::new(path))),
+        DeviceKind::Drbd { resource } => Ok(Box::new(drbd::DrbdDriver::new(host, resource))),
+        DeviceKind::Reservation { path } => {
+            Ok(Box::new(reservation::ReservationDriver::new(host, path)))
+        }
         DeviceKind::Commands(commands) => {
-            Ok(Box::new(commands::CommandDriver::new(volume, commands)))
+            Ok(Box::new(commands::CommandDriver::new(host, volume, commands)))
         }
         DeviceKind::Emulated => {
             Err(DeviceError("An emulated device is not handled by the mount helper.".to_owned()))

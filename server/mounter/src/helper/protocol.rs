@@ -91,11 +91,17 @@ mod tests {
     }
 
     #[test]
-    fn the_requests_of_release_0_4_are_understood() {
+    fn the_requests_of_release_0_5_are_understood() {
         let parse = |text| serde_json::from_str::<Operation>(text).unwrap();
-        let grant = VolumeGrant { epoch: 3, is_forced: false, cluster: None };
-        assert_eq!(parse(r#"{"Attach":{"epoch":3,"is_forced":false}}"#), Operation::Attach(grant));
+        let cluster = Some(holdfast_device::GrantingCluster { tag: 7, last_untagged_epoch: 2 });
+        assert_eq!(
+            parse(
+                r#"{"Attach":{"epoch":3,"is_forced":false,"cluster":{"tag":7,"last_untagged_epoch":2}}}"#
+            ),
+            Operation::Attach(VolumeGrant { epoch: 3, is_forced: false, cluster })
+        );
         assert_eq!(parse(r#"{"Reconnect":"Keep"}"#), Operation::Reconnect(CopyPolicy::Keep));
         assert_eq!(parse(r#"{"Reconnect":"Discard"}"#), Operation::Reconnect(CopyPolicy::Discard));
+        assert_eq!(parse(r#""Heartbeat""#), Operation::Heartbeat);
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::protocol::{self, Operation, Request};
 use super::served_volume::ServedVolume;
 use crate::MovingVolume;
-use crate::host::Context;
+use crate::host::{Context, LocalHost};
 use crate::volume::Volume;
 
 /// Of the node's user. Root is not counted, so that DRBD's handler always gets through.
@@ -48,7 +48,7 @@ pub async fn serve(
     let mut served = Vec::new();
     for settings in volumes.into_iter().filter(|volume| volume.device.kind != DeviceKind::Emulated)
     {
-        let volume = Volume::open(settings, directory).map_err(io::Error::other)?;
+        let volume = Volume::open(&LocalHost, settings, directory).map_err(io::Error::other)?;
         served.push(ServedVolume::start(volume, &mut tasks));
     }
     let listener =

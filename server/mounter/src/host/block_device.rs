@@ -1,7 +1,7 @@
 //! Block devices: their numbers, their entries in sysfs, their cache, and whether the kernel still uses them.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,10 @@ use holdfast_device::DeviceError;
 use rustix::fs::{Mode, OFlags, major, minor};
 use rustix::io::Errno;
 
-use super::{Context, ioctl, processes, retry_briefly};
+use super::{
+    BlockDevices, Context, LocalHost, OpenDevice, Superblock, ioctl, processes, retry_briefly,
+    superblock,
+};
 
 /// The size and alignment of a direct read, which suit every sector size in use.
 pub const BLOCK_BYTES: usize = 4096;
@@ -18,37 +21,85 @@ const SYSFS_SECTOR_BYTES: u64 = 512;
 /// Where a device's `stat` counts completed reads, writes, discards and flushes. Other columns also advance while requests wait.
 const REQUEST_COLUMNS: [usize; 4] = [0, 4, 11, 15];
 
-/// Returns `None` if `path` does not lead to a block device.
-pub fn number(path: &Path) -> Option<u64> {
-    let metadata = fs::metadata(path).ok()?;
-    metadata.file_type().is_block_device().then(|| metadata.rdev())
+impl BlockDevices for LocalHost {
+    fn device_number(&self, path: &Path) -> Option<u64> {
+        let metadata = fs::metadata(path).ok()?;
+        metadata.file_type().is_block_device().then(|| metadata.rdev())
+    }
+
+    fn kernel_name(&self, number: u64) -> Result<String, DeviceError> {
+        let link = sysfs_directory(number);
+        let target = fs::read_link(&link).cannot("read", &link)?;
+        Ok(target.file_name().unwrap_or_default().to_string_lossy().into_owned())
+    }
+
+    fn lower_devices(&self, number: u64) -> Result<Vec<String>, DeviceError> {
+        list(&sysfs_directory(number).join("slaves"))
+    }
+
+    fn upper_devices(&self, number: u64) -> Result<Vec<String>, DeviceError> {
+        list(&sysfs_directory(number).join("holders"))
+    }
+
+    fn size_bytes(&self, path: &Path) -> Option<u64> {
+        let sectors =
+            fs::read_to_string(sysfs_directory(self.device_number(path)?).join("size")).ok()?;
+        sectors.trim_end().parse::<u64>().ok()?.checked_mul(SYSFS_SECTOR_BYTES)
+    }
+
+    fn completed_requests(&self, path: &Path) -> Option<u64> {
+        Some(sum_columns(&read_counters(path)?, &REQUEST_COLUMNS))
+    }
+
+    fn completed_writes(&self, path: &Path) -> Option<u64> {
+        Some(sum_columns(&read_counters(path)?, &REQUEST_COLUMNS[1..]))
+    }
+
+    fn open_device(&self, path: &Path) -> Result<Box<dyn OpenDevice>, DeviceError> {
+        Ok(Box::new(open(path)?))
+    }
+
+    fn read_block(&self, path: &Path, offset: u64) -> Result<Vec<u8>, DeviceError> {
+        read_directly(path, offset).cannot("read", path)
+    }
+
+    fn read_superblock(&self, path: &Path) -> Result<Option<Superblock>, DeviceError> {
+        let mut bytes = Vec::new();
+        open(path)?.take(superblock::BYTES_READ).read_to_end(&mut bytes).cannot("read", path)?;
+        Ok(Superblock::parse(&bytes))
+    }
+
+    fn probe(&self, path: &Path) -> Result<(), DeviceError> {
+        match read_directly(path, 0) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::BADE) => Ok(()),
+            outcome => outcome.map(drop).cannot("read", path),
+        }
+    }
+
+    fn drop_cache(&self, path: &Path) -> Result<(), DeviceError> {
+        ioctl::flush_buffers(&open(path)?).cannot("drop the cache of", path)
+    }
+
+    fn check_unused(&self, path: &Path) -> Result<(), DeviceError> {
+        let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC;
+        let claim = || match rustix::fs::open(path, flags, Mode::empty()) {
+            Err(error) if !is_unavailable(error) => Err(error),
+            _ => Ok(()),
+        };
+        match retry_briefly(self, claim) {
+            Err(Errno::BUSY) => Err(DeviceError(format!(
+                "{} is still in use on this host{}. End the programs that have files of the volume open, and unmount it in \
+                 containers. If that is not possible, restart the host.",
+                path.display(),
+                self.device_number(path).map(processes::name_users).unwrap_or_default()
+            ))),
+            outcome => outcome.cannot("open", path),
+        }
+    }
 }
 
 pub fn sysfs_directory(number: u64) -> PathBuf {
     PathBuf::from(format!("/sys/dev/block/{}:{}", major(number), minor(number)))
-}
-
-/// The kernel's name of a device, such as `sda`.
-pub fn kernel_name(number: u64) -> Result<String, DeviceError> {
-    let link = sysfs_directory(number);
-    let target = fs::read_link(&link).cannot("read", &link)?;
-    Ok(target.file_name().unwrap_or_default().to_string_lossy().into_owned())
-}
-
-/// As this host's kernel sees it now. Sends nothing to the device.
-pub fn size_bytes(path: &Path) -> Option<u64> {
-    let sectors = fs::read_to_string(sysfs_directory(number(path)?).join("size")).ok()?;
-    sectors.trim_end().parse::<u64>().ok()?.checked_mul(SYSFS_SECTOR_BYTES)
-}
-
-/// The kernel's names of the devices directly below one: the paths of a multipath device, or the disk of DRBD.
-pub fn lower_devices(number: u64) -> Result<Vec<String>, DeviceError> {
-    list(&sysfs_directory(number).join("slaves"))
-}
-
-/// The kernel's names of the devices that are built on one.
-pub fn upper_devices(number: u64) -> Result<Vec<String>, DeviceError> {
-    list(&sysfs_directory(number).join("holders"))
 }
 
 fn list(directory: &Path) -> Result<Vec<String>, DeviceError> {
@@ -62,25 +113,9 @@ fn list(directory: &Path) -> Result<Vec<String>, DeviceError> {
     Ok(names)
 }
 
-/// A block device that takes ioctls.
-pub type OpenDevice = File;
-
 /// Opens for reading only: udev probes a device again whenever a writer closes it.
-pub fn open(path: &Path) -> Result<OpenDevice, DeviceError> {
+fn open(path: &Path) -> Result<File, DeviceError> {
     File::open(path).cannot("open", path)
-}
-
-/// Reads past this host's cache.
-pub fn read_block(path: &Path, offset: u64) -> Result<Vec<u8>, DeviceError> {
-    read_directly(path, offset).cannot("read", path)
-}
-
-/// Succeeds if the device answers a read, even with a reservation conflict. Blocks for as long as the device does.
-pub fn probe(path: &Path) -> Result<(), DeviceError> {
-    match read_directly(path, 0) {
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::BADE) => Ok(()),
-        outcome => outcome.map(drop).cannot("read", path),
-    }
 }
 
 fn read_directly(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
@@ -93,48 +128,14 @@ fn read_directly(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
     Ok(block.to_vec())
 }
 
-/// A number that changes whenever the device completes a request. Sends nothing to the device.
-pub fn completed_requests(path: &Path) -> Option<u64> {
-    Some(sum_columns(&read_counters(path)?, &REQUEST_COLUMNS))
-}
-
-/// Like [`completed_requests`], but without reads, which the probe of the disk causes all the time.
-pub fn completed_writes(path: &Path) -> Option<u64> {
-    Some(sum_columns(&read_counters(path)?, &REQUEST_COLUMNS[1..]))
-}
-
 fn read_counters(path: &Path) -> Option<String> {
-    fs::read_to_string(sysfs_directory(number(path)?).join("stat")).ok()
+    fs::read_to_string(sysfs_directory(LocalHost.device_number(path)?).join("stat")).ok()
 }
 
 fn sum_columns(counters: &str, columns: &[usize]) -> u64 {
     let values: Vec<&str> = counters.split_whitespace().collect();
     let values = columns.iter().filter_map(|column| values.get(*column)?.parse::<u64>().ok());
     values.fold(0, u64::wrapping_add)
-}
-
-/// Drops the blocks that this host has cached, which another host may have changed since.
-pub fn drop_cache(path: &Path) -> Result<(), DeviceError> {
-    ioctl::flush_buffers(&open(path)?).cannot("drop the cache of", path)
-}
-
-/// Fails while a file system has the device, even one that was unmounted lazily or lives in another mount namespace.
-/// The test claims the device for a moment, so it must not run beside a mount call.
-pub fn check_unused(path: &Path) -> Result<(), DeviceError> {
-    let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC;
-    let claim = || match rustix::fs::open(path, flags, Mode::empty()) {
-        Err(error) if !is_unavailable(error) => Err(error),
-        _ => Ok(()),
-    };
-    match retry_briefly(claim) {
-        Err(Errno::BUSY) => Err(DeviceError(format!(
-            "{} is still in use on this host{}. End the programs that have files of the volume open, and unmount it in \
-             containers. If that is not possible, restart the host.",
-            path.display(),
-            number(path).map(processes::name_users).unwrap_or_default()
-        ))),
-        outcome => outcome.cannot("open", path),
-    }
 }
 
 /// The kernel tests the claim before it asks the driver. These errors therefore mean that the device is unclaimed, and

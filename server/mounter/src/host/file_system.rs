@@ -4,15 +4,15 @@ use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use holdfast_device::{AttachError, DeviceError};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, MountFlags, UnmountFlags};
 
-use super::mount_table::{Mount, MountTable};
-use super::{Context, block_device, ioctl, processes, retry_briefly};
+use super::mount_table::{self, AutomaticMount, Mount, MountTable};
+use super::{BlockDevices, Context, FileSystems, LocalHost, ioctl, processes, retry_briefly};
 use crate::EvictableLock;
 
 /// The options of mount(8) that are flags of the system call: the flag, the option that sets it, and the one that clears it.
@@ -38,19 +38,138 @@ const KERNEL_MESSAGES_MAX: usize = 4;
 /// The programs of a cancelled scrub or backup get this many rounds of [`retry_briefly`] to exit.
 const ROUNDS_AFTER_CANCEL: usize = 15;
 
-/// Removes symbolic links, as the mount table does. A path that does not exist is returned as it is.
-pub fn resolve(mount_point: &Path) -> PathBuf {
-    fs::canonicalize(mount_point).unwrap_or_else(|_| mount_point.to_owned())
-}
+impl FileSystems for LocalHost {
+    fn mount_table(&self) -> Result<MountTable, DeviceError> {
+        MountTable::read()
+    }
 
-/// Makes the kernel load the modules of the supported file systems, for which the first takeover after a boot would
-/// otherwise wait. A standby cannot know which one it needs, because it may be unable to read its device.
-pub fn load_modules() {
-    for fs_type in ["xfs", "ext4", "btrfs"] {
-        // If the volume needs this module, the mount reports the failure.
-        if let Err(error) = rustix::mount::fsopen(fs_type, FsOpenFlags::FSOPEN_CLOEXEC) {
-            tracing::debug!(fs_type, %error, "cannot load the module of a file system");
+    fn automatic_mounts(&self) -> Result<Vec<AutomaticMount>, DeviceError> {
+        mount_table::automatic_mounts()
+    }
+
+    fn load_modules(&self) {
+        for fs_type in ["xfs", "ext4", "btrfs"] {
+            // If the volume needs this module, the mount reports the failure.
+            if let Err(error) = rustix::mount::fsopen(fs_type, FsOpenFlags::FSOPEN_CLOEXEC) {
+                tracing::debug!(fs_type, %error, "cannot load the module of a file system");
+            }
         }
+    }
+
+    fn mount(
+        &self,
+        device: &Path,
+        mount_point: &Path,
+        fs_type: &str,
+        options: Option<&str>,
+    ) -> Result<(), AttachError> {
+        // Without this option, a node that is not root could delete no snapshot.
+        let required = if fs_type == "btrfs" { "user_subvol_rm_allowed" } else { "" };
+        let (flags, data) =
+            split_options(Some(&format!("{required},{}", options.unwrap_or_default())));
+        let data = CString::new(data).cannot("use the mount options of", mount_point)?;
+        let kernel_log = open_kernel_log();
+        let Err(error) = rustix::mount::mount(device, mount_point, fs_type, flags, data.as_c_str())
+        else {
+            return Ok(());
+        };
+        let failure = format!(
+            "Cannot mount {} ({fs_type}) at {}: {error}.",
+            device.display(),
+            mount_point.display()
+        );
+        let is_of_this_host = matches!(
+            error,
+            Errno::NODEV
+                | Errno::NOENT
+                | Errno::NOTDIR
+                | Errno::BUSY
+                | Errno::PERM
+                | Errno::ACCESS
+                | Errno::NOMEM
+        );
+        if is_of_this_host {
+            let remedy =
+                format!("Check the mount point, and that this host's kernel has {fs_type}.");
+            return Err(DeviceError(format!("{failure} {remedy}")).into());
+        }
+        let name = self.device_number(device).map(|number| self.kernel_name(number)).transpose()?;
+        let messages = match kernel_log.and_then(read_kernel_log) {
+            Ok(records) => messages_about(&records, &name.unwrap_or_default(), fs_type),
+            Err(error) => format!("(cannot read {KERNEL_LOG}: {error})"),
+        };
+        Err(AttachError::FileSystem(format!(
+            "{failure} Check the mount options, and check the file system with xfs_repair, e2fsck or btrfs check: \
+             Holdfast never repairs one. Kernel messages: {messages}"
+        )))
+    }
+
+    fn is_alive(&self, mount: &Mount) -> Result<bool, DeviceError> {
+        let path = &mount.mount_point;
+        let probe = match mount.fs_type.as_str() {
+            // Some kernels do not show an aborted journal in the mount table. Only a transaction reveals it, which can wait
+            // for other writers, and so is not tried without cause.
+            "ext4" if has_ext4_errors(mount.device) => {
+                rustix::fs::removexattr(path, ABSENT_ATTRIBUTE)
+            }
+            "ext4" => rustix::fs::getxattr(path, ABSENT_ATTRIBUTE, &mut [0_u8; 0]).map(drop),
+            // XFS fails even this after a shutdown.
+            _ => rustix::fs::stat(path).map(drop),
+        };
+        match probe {
+            Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(true),
+            Err(
+                Errno::IO
+                | Errno::ROFS
+                | Errno::NOTCONN
+                | Errno::STALE
+                | Errno::SHUTDOWN
+                | Errno::UCLEAN,
+            ) => Ok(false),
+            Err(error) => Err(error).cannot("examine", path),
+        }
+    }
+
+    fn sync(&self, mount_point: &Path) -> Result<(), DeviceError> {
+        let directory = File::open(mount_point).cannot("open", mount_point)?;
+        rustix::fs::syncfs(directory).cannot("write back", mount_point)
+    }
+
+    fn shut_down(&self, mount: &Mount) -> Result<(), DeviceError> {
+        // XFS cannot be opened again after the shutdown.
+        let outcome = control(mount, |directory| {
+            let stopped = ioctl::shut_down(directory);
+            thaw_if_frozen(directory).and(stopped)
+        });
+        outcome.cannot("shut down the file system at", &mount.mount_point)
+    }
+
+    fn thaw(&self, mount: &Mount) -> Result<(), DeviceError> {
+        control(mount, thaw_if_frozen).cannot("thaw the file system at", &mount.mount_point)
+    }
+
+    fn unmount(&self, mount_point: &Path) -> Result<(), DeviceError> {
+        let rounds = if cancel_jobs(mount_point) { ROUNDS_AFTER_CANCEL } else { 1 };
+        let attempt =
+            || retry_briefly(self, || rustix::mount::unmount(mount_point, UnmountFlags::NOFOLLOW));
+        let mut results = (0..rounds).map(|_| attempt());
+        match results.find(|result| *result != Err(Errno::BUSY)).unwrap_or(Err(Errno::BUSY)) {
+            Err(Errno::BUSY) => {
+                let users = fs::metadata(mount_point).map(|root| processes::name_users(root.dev()));
+                Err(DeviceError(format!(
+                    "Cannot unmount {}, because it is in use{}. End the programs that have files of the volume open.",
+                    mount_point.display(),
+                    users.unwrap_or_default()
+                )))
+            }
+            result => result.cannot("unmount", mount_point),
+        }
+    }
+
+    fn unmount_lazily(&self, mount_point: &Path) -> Result<(), DeviceError> {
+        cancel_jobs(mount_point);
+        let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
+        rustix::mount::unmount(mount_point, flags).cannot("unmount", mount_point)
     }
 }
 
@@ -73,52 +192,6 @@ fn split_options(options: Option<&str>) -> (MountFlags, String) {
 pub fn check_options(options: Option<&str>) -> Option<String> {
     let problem = "The volume must be writable. Remove `ro` from its mount options.";
     split_options(options).0.contains(MountFlags::RDONLY).then(|| problem.to_owned())
-}
-
-/// [`AttachError::FileSystem`] is provisional: the caller checks whether the device was lost meanwhile.
-pub fn mount(
-    device: &Path,
-    mount_point: &Path,
-    fs_type: &str,
-    options: Option<&str>,
-) -> Result<(), AttachError> {
-    // Without this option, a node that is not root could delete no snapshot.
-    let required = if fs_type == "btrfs" { "user_subvol_rm_allowed" } else { "" };
-    let (flags, data) = split_options(Some(&format!("{required},{}", options.unwrap_or_default())));
-    let data = CString::new(data).cannot("use the mount options of", mount_point)?;
-    let kernel_log = open_kernel_log();
-    let Err(error) = rustix::mount::mount(device, mount_point, fs_type, flags, data.as_c_str())
-    else {
-        return Ok(());
-    };
-    let failure = format!(
-        "Cannot mount {} ({fs_type}) at {}: {error}.",
-        device.display(),
-        mount_point.display()
-    );
-    let is_of_this_host = matches!(
-        error,
-        Errno::NODEV
-            | Errno::NOENT
-            | Errno::NOTDIR
-            | Errno::BUSY
-            | Errno::PERM
-            | Errno::ACCESS
-            | Errno::NOMEM
-    );
-    if is_of_this_host {
-        let remedy = format!("Check the mount point, and that this host's kernel has {fs_type}.");
-        return Err(DeviceError(format!("{failure} {remedy}")).into());
-    }
-    let name = block_device::number(device).map(block_device::kernel_name).transpose()?;
-    let messages = match kernel_log.and_then(read_kernel_log) {
-        Ok(records) => messages_about(&records, &name.unwrap_or_default(), fs_type),
-        Err(error) => format!("(cannot read {KERNEL_LOG}: {error})"),
-    };
-    Err(AttachError::FileSystem(format!(
-        "{failure} Check the mount options, and check the file system with xfs_repair, e2fsck or btrfs check: \
-         Holdfast never repairs one. Kernel messages: {messages}"
-    )))
 }
 
 fn open_kernel_log() -> io::Result<File> {
@@ -152,57 +225,12 @@ fn messages_about(records: &str, device_name: &str, fs_type: &str) -> String {
     if quoted.is_empty() { "none".to_owned() } else { quoted.join("; ") }
 }
 
-/// Asks a mount that is not hidden whether its file system still works.
-pub fn is_alive(mount: &Mount) -> Result<bool, DeviceError> {
-    let path = &mount.mount_point;
-    let probe = match mount.fs_type.as_str() {
-        // Some kernels do not show an aborted journal in the mount table. Only a transaction reveals it, which can wait
-        // for other writers, and so is not tried without cause.
-        "ext4" if has_ext4_errors(mount.device) => rustix::fs::removexattr(path, ABSENT_ATTRIBUTE),
-        "ext4" => rustix::fs::getxattr(path, ABSENT_ATTRIBUTE, &mut [0_u8; 0]).map(drop),
-        // XFS fails even this after a shutdown.
-        _ => rustix::fs::stat(path).map(drop),
-    };
-    match probe {
-        Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(true),
-        Err(
-            Errno::IO
-            | Errno::ROFS
-            | Errno::NOTCONN
-            | Errno::STALE
-            | Errno::SHUTDOWN
-            | Errno::UCLEAN,
-        ) => Ok(false),
-        Err(error) => Err(error).cannot("examine", path),
-    }
-}
-
 /// Also true if the counter cannot be read.
 fn has_ext4_errors(device: u64) -> bool {
     let is_clean = |name| {
         fs::read(format!("/sys/fs/ext4/{name}/errors_count")).is_ok_and(|count| count == b"0\n")
     };
-    !block_device::kernel_name(device).is_ok_and(is_clean)
-}
-
-pub fn sync(mount_point: &Path) -> Result<(), DeviceError> {
-    let directory = File::open(mount_point).cannot("open", mount_point)?;
-    rustix::fs::syncfs(directory).cannot("write back", mount_point)
-}
-
-/// Makes the file system drop its unwritten changes, and fail all further calls, also those that wait for a thaw.
-pub fn shut_down(mount: &Mount) -> Result<(), DeviceError> {
-    // XFS cannot be opened again after the shutdown.
-    let outcome = control(mount, |directory| {
-        let stopped = ioctl::shut_down(directory);
-        thaw_if_frozen(directory).and(stopped)
-    });
-    outcome.cannot("shut down the file system at", &mount.mount_point)
-}
-
-/// A file system that is unmounted while it is frozen keeps its device, and has no path by which to thaw it.
-pub fn thaw(mount: &Mount) -> Result<(), DeviceError> {
-    control(mount, thaw_if_frozen).cannot("thaw the file system at", &mount.mount_point)
+    !LocalHost.kernel_name(device).is_ok_and(is_clean)
 }
 
 fn thaw_if_frozen(directory: &File) -> Result<(), Errno> {
@@ -238,30 +266,6 @@ fn control(mount: &Mount, ioctl: impl FnOnce(&File) -> Result<(), Errno>) -> io:
 /// The mount was there before the caller opened its path, so if it still is, the caller has opened this mount.
 fn is_on_top(mount: &Mount) -> bool {
     MountTable::read().is_ok_and(|table| table.top_at(&mount.mount_point) == Some(mount))
-}
-
-pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
-    let rounds = if cancel_jobs(mount_point) { ROUNDS_AFTER_CANCEL } else { 1 };
-    let attempt = || retry_briefly(|| rustix::mount::unmount(mount_point, UnmountFlags::NOFOLLOW));
-    let mut results = (0..rounds).map(|_| attempt());
-    match results.find(|result| *result != Err(Errno::BUSY)).unwrap_or(Err(Errno::BUSY)) {
-        Err(Errno::BUSY) => {
-            let users = fs::metadata(mount_point).map(|root| processes::name_users(root.dev()));
-            Err(DeviceError(format!(
-                "Cannot unmount {}, because it is in use{}. End the programs that have files of the volume open.",
-                mount_point.display(),
-                users.unwrap_or_default()
-            )))
-        }
-        result => result.cannot("unmount", mount_point),
-    }
-}
-
-/// Removes the mount from the table. The file system lives on until its last file is closed.
-pub fn unmount_lazily(mount_point: &Path) -> Result<(), DeviceError> {
-    cancel_jobs(mount_point);
-    let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
-    rustix::mount::unmount(mount_point, flags).cannot("unmount", mount_point)
 }
 
 /// A scrub, backup or restoration would keep the file system and its device in use for hours. True if one was running.

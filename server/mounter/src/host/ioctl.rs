@@ -4,10 +4,12 @@
 
 use std::ffi::{c_int, c_void};
 use std::fs::File;
-use std::ptr;
+use std::{io, ptr};
 
 use rustix::io::{Errno, Result};
 use rustix::ioctl::{Ioctl, IoctlOutput, Opcode, opcode};
+
+use super::OpenDevice;
 
 const BLKFLSBUF: Opcode = opcode::none(0x12, 97);
 /// `XFS_IOC_GOINGDOWN` and `EXT4_IOC_SHUTDOWN`.
@@ -123,40 +125,6 @@ pub struct ScsiCompletion {
     pub sense: Vec<u8>,
 }
 
-pub fn scsi_command(
-    device: &File,
-    command: &[u8; 10],
-    transfer: &mut Transfer,
-) -> Result<ScsiCompletion> {
-    let (direction, data, length) = match transfer {
-        Transfer::None => (SG_DXFER_NONE, 0, 0),
-        Transfer::ToDevice(data) => {
-            (SG_DXFER_TO_DEV, data.as_ptr().expose_provenance(), data.len())
-        }
-        Transfer::FromDevice(data) => {
-            (SG_DXFER_FROM_DEV, data.as_mut_ptr().expose_provenance(), data.len())
-        }
-    };
-    let mut sense = [0; 64];
-    let mut header = SgIoHeader {
-        interface_id: c_int::from(b'S'),
-        direction,
-        command_length: command.len() as u8,
-        sense_capacity: sense.len() as u8,
-        data_length: u32::try_from(length).map_err(|_| Errno::INVAL)?,
-        data,
-        command: command.as_ptr().expose_provenance(),
-        sense: sense.as_mut_ptr().expose_provenance(),
-        timeout: COMMAND_TIMEOUT_MILLISECONDS,
-        ..SgIoHeader::default()
-    };
-    // SAFETY: each address has the length of its buffer beside it, and all buffers outlive the call. The kernel writes
-    // only to the header, the sense buffer and data from the device, which are borrowed mutably.
-    unsafe { call(device, SG_IO, &raw mut header) }?;
-    let sense = sense.into_iter().take(header.sense_length.into()).collect();
-    Ok(ScsiCompletion { status: header.status, host_status: header.host_status, sense })
-}
-
 /// `struct nvme_passthru_cmd` of `<linux/nvme_ioctl.h>`.
 #[repr(C)]
 #[derive(Default)]
@@ -178,20 +146,54 @@ struct NvmePassthrough {
 
 const _: () = assert!(size_of::<NvmePassthrough>() == 72);
 
-/// Sends an I/O command to the namespace of `device`, and returns its status field. The command must transfer no more
-/// than `data` holds.
-pub fn nvme_command(device: &File, opcode: u8, dwords: [u32; 2], data: &mut [u8]) -> Result<u32> {
-    // SAFETY: the call has no argument.
-    let namespace = unsafe { call(device, NVME_IOCTL_ID, ptr::null_mut::<c_void>()) }?;
-    let mut command = NvmePassthrough {
-        opcode,
-        namespace: namespace.cast_unsigned(),
-        data: if data.is_empty() { 0 } else { data.as_mut_ptr().expose_provenance() as u64 },
-        data_length: u32::try_from(data.len()).map_err(|_| Errno::INVAL)?,
-        dwords_10_and_11: dwords,
-        timeout: COMMAND_TIMEOUT_MILLISECONDS,
-        ..NvmePassthrough::default()
-    };
-    // SAFETY: the only address is that of `data`, which is borrowed mutably, with its length.
-    unsafe { call(device, NVME_IOCTL_IO_CMD, &raw mut command) }.map(c_int::cast_unsigned)
+impl OpenDevice for File {
+    fn scsi_command(
+        &self,
+        command: &[u8; 10],
+        transfer: &mut Transfer,
+    ) -> io::Result<ScsiCompletion> {
+        let (direction, data, length) = match transfer {
+            Transfer::None => (SG_DXFER_NONE, 0, 0),
+            Transfer::ToDevice(data) => {
+                (SG_DXFER_TO_DEV, data.as_ptr().expose_provenance(), data.len())
+            }
+            Transfer::FromDevice(data) => {
+                (SG_DXFER_FROM_DEV, data.as_mut_ptr().expose_provenance(), data.len())
+            }
+        };
+        let mut sense = [0; 64];
+        let mut header = SgIoHeader {
+            interface_id: c_int::from(b'S'),
+            direction,
+            command_length: command.len() as u8,
+            sense_capacity: sense.len() as u8,
+            data_length: u32::try_from(length).map_err(|_| Errno::INVAL)?,
+            data,
+            command: command.as_ptr().expose_provenance(),
+            sense: sense.as_mut_ptr().expose_provenance(),
+            timeout: COMMAND_TIMEOUT_MILLISECONDS,
+            ..SgIoHeader::default()
+        };
+        // SAFETY: each address has the length of its buffer beside it, and all buffers outlive the call. The kernel writes
+        // only to the header, the sense buffer and data from the device, which are borrowed mutably.
+        unsafe { call(self, SG_IO, &raw mut header) }?;
+        let sense = sense.into_iter().take(header.sense_length.into()).collect();
+        Ok(ScsiCompletion { status: header.status, host_status: header.host_status, sense })
+    }
+
+    fn nvme_command(&self, opcode: u8, dwords: [u32; 2], data: &mut [u8]) -> io::Result<u32> {
+        // SAFETY: the call has no argument.
+        let namespace = unsafe { call(self, NVME_IOCTL_ID, ptr::null_mut::<c_void>()) }?;
+        let mut command = NvmePassthrough {
+            opcode,
+            namespace: namespace.cast_unsigned(),
+            data: if data.is_empty() { 0 } else { data.as_mut_ptr().expose_provenance() as u64 },
+            data_length: u32::try_from(data.len()).map_err(|_| Errno::INVAL)?,
+            dwords_10_and_11: dwords,
+            timeout: COMMAND_TIMEOUT_MILLISECONDS,
+            ..NvmePassthrough::default()
+        };
+        // SAFETY: the only address is that of `data`, which is borrowed mutably, with its length.
+        Ok(unsafe { call(self, NVME_IOCTL_IO_CMD, &raw mut command) }?.cast_unsigned())
+    }
 }

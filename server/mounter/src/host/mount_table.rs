@@ -1,4 +1,4 @@
-//! What the drivers need to know of the mounts and of /etc/fstab. The enumeration of faults has its own version of this module.
+//! What the drivers need to know of the mounts and of /etc/fstab.
 
 use std::path::{Path, PathBuf};
 
@@ -19,11 +19,11 @@ pub struct Mount {
 pub struct MountTable(pub Vec<Mount>);
 
 impl MountTable {
-    pub fn read() -> Result<MountTable, DeviceError> {
+    pub(super) fn read() -> Result<MountTable, DeviceError> {
         Ok(MountTable::of(&holdfast_system::mounts::MountTable::mounted().map_err(device_error)?))
     }
 
-    pub fn parse(mountinfo: &str) -> MountTable {
+    pub(crate) fn parse(mountinfo: &str) -> MountTable {
         MountTable::of(&holdfast_system::mounts::MountTable::parse_mountinfo(mountinfo))
     }
 
@@ -51,7 +51,7 @@ pub struct AutomaticMount {
     pub mount_point: PathBuf,
 }
 
-pub fn automatic_mounts() -> Result<Vec<AutomaticMount>, DeviceError> {
+pub(super) fn automatic_mounts() -> Result<Vec<AutomaticMount>, DeviceError> {
     Ok(automatic_mounts_in(&holdfast_system::mounts::MountTable::fstab().map_err(device_error)?))
 }
 

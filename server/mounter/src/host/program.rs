@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{MemfdFlags, SealFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
 
-use super::Context;
+use super::{Context, LocalHost, Programs};
 
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -134,30 +134,55 @@ fn wait_for_exit(child: &Child, limit: Duration) -> io::Result<()> {
     Ok(())
 }
 
-/// Fails unless `program` is an executable file that only root can change or replace.
-pub fn check_trusted(program: &Path) -> Result<(), DeviceError> {
-    let name = program.display();
-    if !program.is_absolute() {
-        return Err(DeviceError(format!("`{name}` is not an absolute path. Give the full path.")));
+impl Programs for LocalHost {
+    fn is_root(&self) -> bool {
+        rustix::process::geteuid().is_root()
     }
-    let target: PathBuf = fs::canonicalize(program).map_err(|error| {
-        DeviceError(format!("Cannot find {name}: {error}. Install it, or correct the path."))
-    })?;
-    let metadata = fs::metadata(&target).cannot("examine", &target)?;
-    if !metadata.is_file() || metadata.mode() & 0o111 == 0 {
-        return Err(DeviceError(format!("{name} is not executable. Run `chmod +x {name}`.")));
+
+    fn run_tool(
+        &self,
+        name: &str,
+        package: &str,
+        arguments: &[&str],
+        time_limit: Option<Duration>,
+    ) -> Result<String, DeviceError> {
+        Program::system(name, package, arguments)?.time_limit(time_limit).run()
     }
-    for path in program.ancestors().chain(target.ancestors()) {
-        let metadata = fs::metadata(path).cannot("examine", path)?;
-        if is_writable_by_others(metadata.uid(), metadata.mode(), metadata.is_dir()) {
-            let path = path.display();
+
+    fn run(&self, program: Program) -> Result<(), DeviceError> {
+        program.run().map(drop)
+    }
+
+    fn finish(&self, mut program: Program) -> Result<Finished, DeviceError> {
+        program.finish()
+    }
+
+    fn check_trusted(&self, program: &Path) -> Result<(), DeviceError> {
+        let name = program.display();
+        if !program.is_absolute() {
             return Err(DeviceError(format!(
-                "{name} runs as root, but other users can change {path}. Run `chown root {path}` and \
-                 `chmod go-w {path}`, or move the program."
+                "`{name}` is not an absolute path. Give the full path."
             )));
         }
+        let target: PathBuf = fs::canonicalize(program).map_err(|error| {
+            DeviceError(format!("Cannot find {name}: {error}. Install it, or correct the path."))
+        })?;
+        let metadata = fs::metadata(&target).cannot("examine", &target)?;
+        if !metadata.is_file() || metadata.mode() & 0o111 == 0 {
+            return Err(DeviceError(format!("{name} is not executable. Run `chmod +x {name}`.")));
+        }
+        for path in program.ancestors().chain(target.ancestors()) {
+            let metadata = fs::metadata(path).cannot("examine", path)?;
+            if is_writable_by_others(metadata.uid(), metadata.mode(), metadata.is_dir()) {
+                let path = path.display();
+                return Err(DeviceError(format!(
+                    "{name} runs as root, but other users can change {path}. Run `chown root {path}` and \
+                     `chmod go-w {path}`, or move the program."
+                )));
+            }
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 fn is_writable_by_others(owner: u32, mode: u32, is_directory: bool) -> bool {
@@ -194,6 +219,6 @@ mod tests {
         assert!(is_writable_by_others(0, 0o1777, false));
         assert!(is_writable_by_others(0, 0o775, true));
         assert!(is_writable_by_others(1000, 0o555, false));
-        assert!(check_trusted(Path::new("sh")).unwrap_err().0.contains("absolute"));
+        assert!(LocalHost.check_trusted(Path::new("sh")).unwrap_err().0.contains("absolute"));
     }
 }

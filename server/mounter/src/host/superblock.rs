@@ -1,14 +1,9 @@
 //! Recognizes XFS, ext4 and Btrfs on a device, with the names by which /etc/fstab can refer to them.
 
-use std::io::Read;
 use std::path::Path;
 
-use holdfast_device::DeviceError;
-
-use super::{Context, block_device};
-
 /// Covers the superblock of Btrfs, which lies furthest from the start.
-const BYTES_READ: u64 = 0x11000;
+pub const BYTES_READ: u64 = 0x11000;
 /// The first byte of `s_feature_compat`.
 const EXT4_FEATURES_OFFSET: usize = 0x45c;
 const EXT4_HAS_JOURNAL: u8 = 4;
@@ -61,16 +56,8 @@ pub struct Superblock {
 }
 
 impl Superblock {
-    /// Returns `None` if the device has none of these file systems.
-    pub fn read(device: &Path) -> Result<Option<Superblock>, DeviceError> {
-        let mut bytes = Vec::new();
-        let file = block_device::open(device)?;
-        file.take(BYTES_READ).read_to_end(&mut bytes).cannot("read", device)?;
-        Ok(Superblock::parse(&bytes))
-    }
-
     /// The message for a device without a file system.
-    pub fn missing(device: &Path) -> String {
+    pub(crate) fn missing(device: &Path) -> String {
         let device = device.display();
         format!(
             "{device} has no XFS, ext4 or Btrfs file system, and Holdfast never formats a device. If it is the right \
@@ -78,7 +65,7 @@ impl Superblock {
         )
     }
 
-    fn parse(bytes: &[u8]) -> Option<Superblock> {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Superblock> {
         let field = |offset: usize, length: usize| bytes.get(offset..offset + length);
         let layout = LAYOUTS
             .iter()

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use holdfast_device::DeviceError;
 
 use crate::Risk;
-use crate::host::program::Program;
-use crate::host::{Context, block_device, is_root, system_file};
+use crate::host::{BlockDevices, Context, Files, LocalHost, Program, Programs, block_device};
 
 const RETRIES_SETTING: &str = "node.session.initial_login_retry_max";
 /// An hour, with the default of 15 s for each attempt.
@@ -17,15 +16,15 @@ const RETRIES_ADVISED: u32 = 1_000_000;
 
 pub fn late_storage(disk: &Path) -> Result<Vec<Risk>, DeviceError> {
     // Only root can read the node records.
-    let Some(number) = block_device::number(disk).filter(|_| is_root()) else {
+    let Some(number) = LocalHost.device_number(disk).filter(|_| LocalHost.is_root()) else {
         return Ok(Vec::new());
     };
-    let lower = block_device::lower_devices(number)?;
+    let lower = LocalHost.lower_devices(number)?;
     let paths = lower.iter().map(|name| Path::new("/sys/class/block").join(name));
     let mut targets = BTreeSet::new();
     for path in paths.chain([block_device::sysfs_directory(number)]) {
         if let Some(file) = target_name_file(&fs::canonicalize(&path).cannot("resolve", &path)?) {
-            targets.extend(system_file::read(&file)?.map(|name| name.trim().to_owned()));
+            targets.extend(LocalHost.read_file(&file)?.map(|name| name.trim().to_owned()));
         }
     }
     let mut risks = Vec::new();

@@ -4,8 +4,7 @@ mod iscsi;
 
 use holdfast_device::{DeviceCommands, DeviceError, DeviceKind};
 
-use crate::host::in_thread;
-use crate::host::superblock::Superblock;
+use crate::host::{BlockDevices, LocalHost, in_thread};
 use crate::{MovingVolume, Risk, driver};
 
 /// Mount options, and what each does to acknowledged writes.
@@ -30,11 +29,11 @@ pub async fn find_risks(volume: &MovingVolume) -> Result<Vec<Risk>, DeviceError>
 }
 
 fn find(volume: &MovingVolume) -> Result<Vec<Risk>, DeviceError> {
-    let survey = driver::for_volume(volume)?.survey();
+    let survey = driver::for_volume(&LocalHost, volume)?.survey();
     let mut risks = survey.risks;
     risks.extend(of_mount_options(volume.device.mount_options.as_deref().unwrap_or_default()));
     if let Some(device) = survey.device.as_deref().filter(|_| survey.is_readable)
-        && Superblock::read(device)?.is_some_and(|superblock| !superblock.has_journal)
+        && LocalHost.read_superblock(device)?.is_some_and(|superblock| !superblock.has_journal)
     {
         let device = device.display();
         risks.push(Risk {

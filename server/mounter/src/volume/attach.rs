@@ -6,10 +6,9 @@ use holdfast_device::{AttachError, DeviceError, MountState, OwnershipAnswer, Vol
 
 use super::record::{Phase, Record};
 use super::{Inspection, Volume};
+use crate::conflicts;
 use crate::driver::{AttachContext, Hold};
-use crate::host::mount_table::MountTable;
-use crate::host::superblock::Superblock;
-use crate::host::{self, block_device, conflicts, file_system};
+use crate::host::Superblock;
 
 /// An attach in progress.
 struct Attempt<'a> {
@@ -26,7 +25,7 @@ impl Volume {
             && matches!(grant.epoch.checked_sub(epoch), Some(0 | 1))
         {
             self.adopt(grant)?;
-            return Ok(file_system::sync(&self.settings.mount_point)?);
+            return Ok(self.host.sync(&self.settings.mount_point)?);
         }
         if status.mount != MountState::Detached {
             let problem = "An earlier mount of the volume on this host must be detached first.";
@@ -37,7 +36,7 @@ impl Volume {
         }
         // A file system that is in no mount table would get its access back with the device.
         if let Some(device) = &observation.device {
-            block_device::check_unused(device)?;
+            self.host.check_unused(device)?;
         }
 
         self.queries.set_epoch(Some(grant.epoch));
@@ -104,7 +103,7 @@ impl Attempt<'_> {
         }
         let record = self.record(Phase::Mounted);
         let placement = self.volume.placement(&record);
-        let table = MountTable::read()?;
+        let table = self.volume.host.mount_table()?;
         let mount = placement.own_mount(&table).ok_or_else(|| {
             DeviceError(format!(
                 "Nothing is mounted at {} after the attach. Unless the device has a path, its mount command or \
@@ -116,19 +115,23 @@ impl Attempt<'_> {
     }
 
     fn mount(&self, device: &Path) -> Result<(), AttachError> {
-        block_device::drop_cache(device)?;
-        let superblock = Superblock::read(device)?
+        self.volume.host.drop_cache(device)?;
+        let superblock = self
+            .volume
+            .host
+            .read_superblock(device)?
             .ok_or_else(|| AttachError::FileSystem(Superblock::missing(device)))?;
         *self.volume.superblock.lock() = Some(superblock.clone());
         // Only now can /etc/fstab be searched for the UUID and the label.
         let placement = self.volume.placement(&self.record(Phase::Attaching));
-        let conflicts = conflicts::find(&placement, &MountTable::read()?, Some(&superblock))?;
+        let conflicts =
+            conflicts::find(&placement, &self.volume.host.mount_table()?, Some(&superblock))?;
         if let Some(conflict) = conflicts.into_iter().next() {
             return Err(DeviceError(conflict).into());
         }
         self.check_not_abandoned()?;
         let options = self.volume.settings.device.mount_options.as_deref();
-        file_system::mount(device, &placement.mount_point, superblock.fs_type, options)
+        self.volume.host.mount(device, &placement.mount_point, superblock.fs_type, options)
     }
 
     /// A mount also fails if the device is lost meanwhile. The file system is to blame only if the device still works.
@@ -141,8 +144,8 @@ impl Attempt<'_> {
                 let lost = || "Another host may have taken it.".to_owned();
                 return Err(DeviceError(observation.obstacle.unwrap_or_else(lost)));
             }
-            block_device::drop_cache(device)?;
-            Superblock::read(device).map(drop)
+            self.volume.host.drop_cache(device)?;
+            self.volume.host.read_superblock(device).map(drop)
         };
         let Err(cause) = check_device() else { return error };
         tracing::warn!(volume = self.volume.id(), %error, "the mount failed, because the device was lost");
@@ -174,7 +177,7 @@ fn abandoned() -> DeviceError {
 
 impl AttachContext for Attempt<'_> {
     fn confirm_ownership(&self) -> Result<(), DeviceError> {
-        match host::wait_for(self.volume.queries.raise()).ok_or_else(abandoned)? {
+        match self.volume.host.wait_for(self.volume.queries.raise()).ok_or_else(abandoned)? {
             OwnershipAnswer::Confirmed => Ok(()),
             OwnershipAnswer::Denied => Err(DeviceError(format!(
                 "The grant of epoch {} is obsolete: this host no longer owns the volume.",

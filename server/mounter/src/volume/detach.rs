@@ -7,9 +7,8 @@ use holdfast_device::{DetachMode, DeviceError, MountState};
 use super::Volume;
 use super::record::{Phase, Record};
 use super::stall_watch::StallWatch;
-use crate::host::conflicts::{MountSource, Placement};
-use crate::host::mount_table::{Mount, MountTable};
-use crate::host::{block_device, file_system};
+use crate::conflicts::{MountSource, Placement};
+use crate::host::Mount;
 
 /// How long an unmount may go without a completed write before it counts as an obstacle, so that another host can take over.
 const UNMOUNT_STALL_LIMIT: Duration = Duration::from_secs(5);
@@ -53,13 +52,15 @@ impl Volume {
         };
         let placement = self.placement(&record);
         if let Some(mount) = visible_mount(&placement)? {
-            let watch = |device| StallWatch::start(device, block_device::completed_writes);
+            let watch = |device| {
+                StallWatch::start(self.host, device, |host, device| host.completed_writes(device))
+            };
             *self.pending_unmount.lock() = record.device.clone().map(watch);
             let unmounted = sync_and_unmount(&placement, &mount);
             *self.pending_unmount.lock() = None;
             unmounted?;
         }
-        check_device_unused(&record)?;
+        self.check_device_unused(&record)?;
         self.release(&record, DetachMode::Orderly)
     }
 
@@ -92,13 +93,13 @@ impl Volume {
             while let Some(mount) = visible_mount(&placement)? {
                 // The shutdown has thawed the helper's own mount.
                 if record.epoch.is_none() {
-                    file_system::thaw(&mount)?;
+                    self.host.thaw(&mount)?;
                 }
-                file_system::unmount_lazily(&placement.mount_point)?;
+                self.host.unmount_lazily(&placement.mount_point)?;
             }
         }
         // Nothing is written any more. The record keeps the state unusable, so that the node asks again.
-        if let Err(in_use) = check_device_unused(&record) {
+        if let Err(in_use) = self.check_device_unused(&record) {
             *self.detach_failure.lock() = Some(in_use.0);
             return Ok(());
         }
@@ -136,17 +137,21 @@ impl Volume {
         let placement = self.placement(&record);
         if record.epoch.is_some()
             && placement.source != MountSource::Command
-            && let Some(mount) = placement.own_mount(&MountTable::read()?)
+            && let Some(mount) = placement.own_mount(&self.host.mount_table()?)
         {
-            file_system::shut_down(mount)?;
+            self.host.shut_down(mount)?;
         }
         Ok(Some(record))
+    }
+
+    fn check_device_unused(&self, record: &Record) -> Result<(), DeviceError> {
+        record.device.as_deref().map_or(Ok(()), |device| self.host.check_unused(device))
     }
 
     fn release(&self, record: &Record, mode: DetachMode) -> Result<(), DeviceError> {
         self.driver.release(record.epoch, mode)?;
         let placement = self.placement(record);
-        if placement.own_mount(&MountTable::read()?).is_some() {
+        if placement.own_mount(&self.host.mount_table()?).is_some() {
             return Err(DeviceError(format!(
                 "{} is still mounted after the detach. The detach command must unmount it, unless the device has a path.",
                 placement.mount_point.display()
@@ -164,25 +169,25 @@ impl Volume {
 /// Leaves the unmount to the detach command, if a command has mounted the volume.
 fn sync_and_unmount(placement: &Placement, mount: &Mount) -> Result<(), DeviceError> {
     if placement.source != MountSource::Command {
-        file_system::thaw(mount)?;
+        placement.host.thaw(mount)?;
     }
     // An unmount does not report write errors, and ext4 reports a successful sync after a shutdown.
-    file_system::sync(&placement.mount_point)?;
-    if !mount.is_writable || !file_system::is_alive(mount)? {
+    placement.host.sync(&placement.mount_point)?;
+    if !mount.is_writable || !placement.host.is_alive(mount)? {
         return Err(DeviceError(format!(
             "The file system at {} has stopped, and cannot write its changes back. Check the kernel log.",
             placement.mount_point.display()
         )));
     }
     if placement.source != MountSource::Command {
-        file_system::unmount(&placement.mount_point)?;
+        placement.host.unmount(&placement.mount_point)?;
     }
     Ok(())
 }
 
 /// The volume's mount, if there is one. Fails if another mount hides it, which an unmount would hit instead.
 fn visible_mount(placement: &Placement) -> Result<Option<Mount>, DeviceError> {
-    let table = MountTable::read()?;
+    let table = placement.host.mount_table()?;
     let own = placement.own_mount(&table);
     if own.is_some() && own != table.top_at(&placement.mount_point) {
         return Err(DeviceError(format!(
@@ -191,9 +196,4 @@ fn visible_mount(placement: &Placement) -> Result<Option<Mount>, DeviceError> {
         )));
     }
     Ok(own.cloned())
-}
-
-fn check_device_unused(record: &Record) -> Result<(), DeviceError> {
-    let Some(device) = &record.device else { return Ok(()) };
-    block_device::check_unused(device)
 }

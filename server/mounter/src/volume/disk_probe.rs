@@ -6,7 +6,6 @@ use holdfast_device::DeviceError;
 
 use super::Volume;
 use super::stall_watch::StallWatch;
-use crate::host::block_device;
 
 /// How long a probe may wait while the disk completes nothing else either. A disk that is only busy is never blamed.
 const STALL_LIMIT: Duration = Duration::from_secs(3);
@@ -22,7 +21,9 @@ impl Volume {
     /// To be called about once a second, by one thread, which it blocks for as long as the disk does.
     pub fn probe_disk(&self) {
         let failure = self.driver.own_disk().and_then(|disk| {
-            let pending = StallWatch::start(disk.clone(), block_device::completed_requests);
+            let pending = StallWatch::start(self.host, disk.clone(), |host, disk| {
+                host.completed_requests(disk)
+            });
             self.disk_probe.lock().pending = Some(pending);
             self.driver.probe(&disk).err()
         });

@@ -22,21 +22,20 @@ use self::queries::Queries;
 use self::record::{Record, RecordFile};
 use self::stall_watch::StallWatch;
 use self::supervision::{Activity, Review};
+use crate::conflicts::{self, MountSource, Placement};
 use crate::driver::{self, Driver, Hold, Observation};
-use crate::host::conflicts::{self, MountSource, Placement};
-use crate::host::mount_table::MountTable;
-use crate::host::superblock::Superblock;
-use crate::host::{self, file_system};
+use crate::host::{Host, MountTable, Superblock};
 use crate::{FenceTest, MovingVolume};
 
 /// How long an attach or detach waits for another one, which may hang with the storage.
 const CHANGE_WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 pub struct Volume {
+    host: &'static dyn Host,
     settings: MovingVolume,
     driver: Box<dyn Driver>,
     pub queries: Queries,
-    /// Held throughout an attach, a detach or a reconnect. The other locks are held only briefly.
+    /// Held throughout an attach, a detach or a reconnect. The other locks are never held across a call that waits.
     change: Mutex<()>,
     /// Also held while the epoch of `queries` is withdrawn or checked, so that an abandoned attach cannot complete.
     record: Mutex<RecordFile>,
@@ -61,29 +60,36 @@ struct Inspection {
 
 impl Volume {
     /// Touches neither the device nor the mount.
-    pub fn open(settings: MovingVolume, directory: &Path) -> Result<Volume, DeviceError> {
-        let driver = driver::for_volume(&settings)?;
-        file_system::load_modules();
-        Volume::with_driver(settings, driver, directory)
+    pub fn open(
+        host: &'static dyn Host,
+        settings: MovingVolume,
+        directory: &Path,
+    ) -> Result<Volume, DeviceError> {
+        let driver = driver::for_volume(host, &settings)?;
+        host.load_modules();
+        Volume::with_driver(host, settings, driver, directory)
     }
 
     fn with_driver(
+        host: &'static dyn Host,
         settings: MovingVolume,
         driver: Box<dyn Driver>,
         directory: &Path,
     ) -> Result<Volume, DeviceError> {
-        let record = RecordFile::open(directory, settings.id)?;
+        let record = RecordFile::open(host, directory, settings.id)?;
+        let epoch = record.get().and_then(|record| record.mounted_epoch());
         Ok(Volume {
+            host,
             settings,
             driver,
-            queries: Queries::new(record.get().and_then(|record| record.mounted_epoch()))?,
+            queries: Queries::new(epoch, host.random_number()?),
             change: Mutex::new(()),
             record: Mutex::new(record),
             superblock: Mutex::new(None),
             detach_failure: Mutex::new(None),
             pending_unmount: Mutex::new(None),
             review: Mutex::new(None),
-            activity: Mutex::new(Activity::new()),
+            activity: Mutex::new(Activity::new(host.now())),
             own_query: Mutex::new(None),
             disk_probe: Mutex::default(),
         })
@@ -143,7 +149,7 @@ impl Volume {
     }
 
     fn lock_change(&self) -> Result<MutexGuard<'_, ()>, DeviceError> {
-        host::lock_within(&self.change, CHANGE_WAIT_LIMIT).ok_or_else(|| {
+        self.host.lock_within(&self.change, CHANGE_WAIT_LIMIT).ok_or_else(|| {
             let problem = "An earlier attach or detach has not finished. Check the storage and the kernel log.";
             DeviceError(problem.to_owned())
         })
@@ -151,7 +157,8 @@ impl Volume {
 
     fn placement(&self, record: &Record) -> Placement {
         Placement {
-            mount_point: file_system::resolve(&self.settings.mount_point),
+            host: self.host,
+            mount_point: self.host.resolve(&self.settings.mount_point),
             source: MountSource::of(&self.settings.device.kind, record.device.clone()),
             mount_device: record.mount_device,
         }
@@ -164,18 +171,19 @@ impl Volume {
             Some(observation) if observation.hold != Hold::Lost => observation,
             _ => self.driver.observe(record.and_then(Record::claim))?,
         };
-        self.activity.lock().note_suspension(observation.is_suspended);
+        self.activity.lock().note_suspension(observation.is_suspended, self.host.now());
         Ok(observation)
     }
 
     fn inspect(&self, record: Option<&Record>) -> Result<Inspection, DeviceError> {
         let observation = self.observe(record)?;
         let placement = Placement {
-            mount_point: file_system::resolve(&self.settings.mount_point),
+            host: self.host,
+            mount_point: self.host.resolve(&self.settings.mount_point),
             source: MountSource::of(&self.settings.device.kind, observation.device.clone()),
             mount_device: record.and_then(|record| record.mount_device),
         };
-        let table = MountTable::read()?;
+        let table = self.host.mount_table()?;
         let superblock = self.superblock.lock().clone();
         let mut obstacles = self.reviewed_problems();
         obstacles.extend(conflicts::find(&placement, &table, superblock.as_ref())?);
@@ -213,7 +221,7 @@ fn mount_state(
         return Ok(MountState::Unusable);
     }
     // The probe could wait for suspended I/O.
-    if observation.is_suspended || file_system::is_alive(mount)? {
+    if observation.is_suspended || placement.host.is_alive(mount)? {
         return Ok(MountState::Mounted { epoch });
     }
     Ok(MountState::Unusable)

@@ -1,10 +1,8 @@
 //! The ownership queries of one volume that wait for the node's answer.
 
-use holdfast_device::{DeviceError, OwnershipAnswer, OwnershipQuery};
+use holdfast_device::{OwnershipAnswer, OwnershipQuery};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-
-use crate::host;
 
 pub struct Queries {
     state: Mutex<State>,
@@ -19,11 +17,10 @@ struct State {
 }
 
 impl Queries {
-    pub fn new(epoch: Option<u64>) -> Result<Queries, DeviceError> {
-        // With a random start, an answer to a query of an earlier helper matches none of this one.
-        let random = host::random_number()?;
+    /// With a random start of the ids, an answer to a query of an earlier helper matches none of this one.
+    pub fn new(epoch: Option<u64>, random: u64) -> Queries {
         let state = State { epoch, next_id: random >> 1, pending: Vec::new() };
-        Ok(Queries { state: Mutex::new(state), raised: Notify::new() })
+        Queries { state: Mutex::new(state), raised: Notify::new() }
     }
 
     pub fn epoch(&self) -> Option<u64> {
@@ -82,7 +79,7 @@ mod tests {
 
     #[test]
     fn an_answer_reaches_only_its_own_query() {
-        let queries = Queries::new(Some(4)).unwrap();
+        let queries = Queries::new(Some(4), 0);
         let [mut first, mut second] = [queries.raise(), queries.raise()];
         let query = queries.oldest().unwrap();
         assert_eq!((query.epoch, queries.oldest()), (4, Some(query)));
@@ -96,7 +93,7 @@ mod tests {
 
     #[test]
     fn without_an_epoch_every_query_is_obsolete() {
-        let queries = Queries::new(Some(4)).unwrap();
+        let queries = Queries::new(Some(4), 0);
         let earlier = queries.raise();
         queries.set_epoch(None);
         earlier.blocking_recv().unwrap_err();

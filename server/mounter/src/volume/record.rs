@@ -6,7 +6,7 @@ use holdfast_device::{DeviceError, GrantingCluster};
 use serde::{Deserialize, Serialize};
 
 use crate::driver::Claim;
-use crate::host::json_file;
+use crate::host::{Host, json_file};
 
 /// Exists from before the first change of an attach until the device has been released. After a package update, the
 /// helper reads the record of the last release, so new fields need a default.
@@ -50,14 +50,19 @@ impl Record {
 }
 
 pub struct RecordFile {
+    host: &'static dyn Host,
     path: PathBuf,
     record: Option<Record>,
 }
 
 impl RecordFile {
-    pub fn open(directory: &Path, volume: u64) -> Result<RecordFile, DeviceError> {
+    pub fn open(
+        host: &'static dyn Host,
+        directory: &Path,
+        volume: u64,
+    ) -> Result<RecordFile, DeviceError> {
         let path = directory.join(format!("volume-{volume}.json"));
-        Ok(RecordFile { record: json_file::read(&path)?, path })
+        Ok(RecordFile { host, record: json_file::read(host, &path)?, path })
     }
 
     pub fn get(&self) -> Option<Record> {
@@ -65,13 +70,13 @@ impl RecordFile {
     }
 
     pub fn set(&mut self, record: Record) -> Result<(), DeviceError> {
-        json_file::write(&self.path, &record)?;
+        json_file::write(self.host, &self.path, &record)?;
         self.record = Some(record);
         Ok(())
     }
 
     pub fn remove(&mut self) -> Result<(), DeviceError> {
-        json_file::remove(&self.path)?;
+        self.host.remove_file(&self.path)?;
         self.record = None;
         Ok(())
     }

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::host::{self, Instant};
+use crate::host::{Host, Instant};
 
 /// Reads a number that changes whenever the device makes progress.
-type Counter = fn(&Path) -> Option<u64>;
+type Counter = fn(&dyn Host, &Path) -> Option<u64>;
 
 pub struct StallWatch {
+    host: &'static dyn Host,
     pub device: PathBuf,
     counter: Counter,
     count: Option<u64>,
@@ -17,13 +18,19 @@ pub struct StallWatch {
 }
 
 impl StallWatch {
-    pub fn start(device: PathBuf, counter: Counter) -> StallWatch {
-        StallWatch { count: counter(&device), device, counter, unchanged_since: host::now() }
+    pub fn start(host: &'static dyn Host, device: PathBuf, counter: Counter) -> StallWatch {
+        StallWatch {
+            host,
+            count: counter(host, &device),
+            device,
+            counter,
+            unchanged_since: host.now(),
+        }
     }
 
     /// True if the device has made no progress for `limit`.
     pub fn is_stalled(&mut self, limit: Duration) -> bool {
-        self.idle_time((self.counter)(&self.device), host::now()) >= limit
+        self.idle_time((self.counter)(self.host, &self.device), self.host.now()) >= limit
     }
 
     fn idle_time(&mut self, count: Option<u64>, now: Instant) -> Duration {
@@ -41,7 +48,7 @@ mod tests {
 
     #[test]
     fn slow_work_is_idle_only_while_the_device_completes_nothing() {
-        let mut watch = StallWatch::start(PathBuf::new(), |_| Some(0));
+        let mut watch = StallWatch::start(&crate::host::LocalHost, PathBuf::new(), |_, _| Some(0));
         let start = watch.unchanged_since;
         let mut idle_seconds = |count, seconds| {
             watch.idle_time(Some(count), start + Duration::from_secs(seconds)).as_secs()

@@ -10,7 +10,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Volume;
 use super::record::Phase;
-use crate::host::{self, Instant, file_system};
+use crate::host::{Instant, file_system};
 
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 /// A running node sends a heartbeat at least once a second, whatever the log and the storage do.
@@ -47,8 +47,7 @@ enum Remedy {
 }
 
 impl Activity {
-    pub fn new() -> Activity {
-        let now = host::now();
+    pub fn new(now: Instant) -> Activity {
         Activity {
             last_request: now,
             silence_noticed: None,
@@ -57,8 +56,8 @@ impl Activity {
         }
     }
 
-    pub fn note_suspension(&mut self, is_suspended: bool) {
-        self.suspended_since = is_suspended.then(|| self.suspended_since.unwrap_or_else(host::now));
+    pub fn note_suspension(&mut self, is_suspended: bool, now: Instant) {
+        self.suspended_since = is_suspended.then(|| self.suspended_since.unwrap_or(now));
     }
 
     fn note_request(&mut self, now: Instant) {
@@ -92,11 +91,11 @@ impl Activity {
 impl Volume {
     /// Every request counts as a heartbeat, because a node of release 0.4 sends none.
     pub fn note_request(&self) {
-        self.activity.lock().note_request(host::now());
+        self.activity.lock().note_request(self.host.now());
     }
 
     pub fn is_node_silent(&self) -> bool {
-        host::now() - self.activity.lock().last_request >= NODE_SILENCE_LIMIT
+        self.host.now() - self.activity.lock().last_request >= NODE_SILENCE_LIMIT
     }
 
     /// True if this host has the device, and its I/O waits for the helper.
@@ -109,7 +108,7 @@ impl Volume {
 
     /// To be called about once a second.
     pub fn end_stuck_suspension(&self) -> Result<(), DeviceError> {
-        let round = host::now();
+        let round = self.host.now();
         let has_pending_query = self.queries.oldest().is_some();
         self.activity.lock().note_round(has_pending_query, round);
         // The node's inspections would reveal a suspension, but a node that waits for the log may make none.
@@ -159,7 +158,7 @@ impl Volume {
     /// To be called about once a second. A problem is checked again each time, so that its remedy takes effect at once.
     pub fn review_if_due(&self) {
         let is_current = |review: &Review| {
-            review.problems.is_empty() && host::now() - review.finished < REVIEW_INTERVAL
+            review.problems.is_empty() && self.host.now() - review.finished < REVIEW_INTERVAL
         };
         if !self.review.lock().as_ref().is_some_and(is_current) {
             self.review_now();
@@ -174,7 +173,8 @@ impl Volume {
     fn review_now(&self) -> Vec<String> {
         let mut problems = self.driver.review(self.record().and_then(|record| record.epoch));
         problems.extend(file_system::check_options(self.settings.device.mount_options.as_deref()));
-        *self.review.lock() = Some(Review { finished: host::now(), problems: problems.clone() });
+        *self.review.lock() =
+            Some(Review { finished: self.host.now(), problems: problems.clone() });
         problems
     }
 }
@@ -189,9 +189,9 @@ mod tests {
         query_until: u64,
         is_suspended: bool,
     ) -> Option<(u64, Remedy)> {
-        let mut activity = Activity::new();
-        activity.note_suspension(is_suspended);
-        let start = host::now();
+        let start = Instant::now();
+        let mut activity = Activity::new(start);
+        activity.note_suspension(is_suspended, start);
         (0..900).find_map(|second| {
             let now = start + Duration::from_secs(second);
             if second <= heartbeats_until {
@@ -220,9 +220,10 @@ mod tests {
 
     #[test]
     fn a_helper_that_was_held_up_reads_the_heartbeats_before_it_blames_the_node() {
-        let mut activity = Activity::new();
-        activity.note_suspension(true);
-        let woken = host::now() + Duration::from_secs(60);
+        let start = Instant::now();
+        let mut activity = Activity::new(start);
+        activity.note_suspension(true, start);
+        let woken = start + Duration::from_secs(60);
         activity.note_round(true, woken);
         assert_eq!(activity.remedy(Phase::Mounted, woken), Remedy::Wait);
         assert!(matches!(activity.remedy(Phase::Abandoned, woken), Remedy::Abandon { .. }));

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::record::Phase;
 use super::*;
 use crate::driver::{AttachContext, Claim, Survey};
-use crate::host::in_thread;
+use crate::host::{LocalHost, in_thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -95,7 +95,10 @@ fn open(directory: &TempDir, driver: &FakeDriver) -> Arc<Volume> {
     let kind = DeviceKind::Drbd { resource: "r0".to_owned() };
     let device = DeviceSettings { kind, mount_options: None };
     let settings = MovingVolume { id: 1, mount_point: directory.path().to_owned(), device };
-    Arc::new(Volume::with_driver(settings, Box::new(driver.clone()), directory.path()).unwrap())
+    Arc::new(
+        Volume::with_driver(&LocalHost, settings, Box::new(driver.clone()), directory.path())
+            .unwrap(),
+    )
 }
 
 /// Returns the error of an attach, during whose query `meanwhile` has run.
@@ -155,8 +158,12 @@ async fn an_attach_that_cannot_be_undone_stays_unusable_through_a_restart() {
 
 #[test]
 fn a_mount_is_usable_only_with_its_record_its_device_and_a_writable_file_system() {
-    let placement =
-        Placement { mount_point: "/".into(), source: MountSource::Absent, mount_device: Some(1) };
+    let placement = Placement {
+        host: &LocalHost,
+        mount_point: "/".into(),
+        source: MountSource::Absent,
+        mount_device: Some(1),
+    };
     let state = |phase: Option<Phase>, hold, mounts: &str| {
         let record = phase.map(|phase| Record {
             mount_device: Some(1),

@@ -14,7 +14,6 @@
 //! This module must not depend on SMB messages, on statuses or on the kind of storage.
 
 mod inflight;
-mod response_hold;
 mod rights;
 #[cfg(test)]
 mod tests;
@@ -30,10 +29,10 @@ use holdfast_cluster::handle::{Cluster, NodeLease};
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, Open};
+use holdfast_keeper::response_hold::ResponseHold;
 use holdfast_proto::types::FileKey;
 
 use inflight::{InflightOperations, InflightTicket};
-use response_hold::ResponseHold;
 
 /// What an operation is about to do to a file.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::state::OwnerPhase;
 use holdfast_cluster::task;
-use holdfast_proto::types::{SessionId, VolumeId};
+use holdfast_proto::types::SessionId;
 use parking_lot::Mutex;
 
 use crate::Node;
@@ -75,11 +75,6 @@ impl Node {
         let address = connection.path.map(|path| StopScope::Address(path.address));
         let volumes = self.storage_health.moving_volumes().into_iter().map(StopScope::Volume);
         volumes.chain(address).chain([StopScope::Node]).any(|scope| scope.is_due(self))
-    }
-
-    /// [`Node::are_clients_at_rest`] for a moving volume.
-    pub(crate) fn are_volume_clients_at_rest(self: &Arc<Node>, volume: VolumeId) -> bool {
-        self.are_clients_at_rest(StopScope::Volume(volume))
     }
 }
 

@@ -10,4 +10,5 @@ pub mod machine_password;
 pub mod peer_responder;
 pub mod reconciler;
 pub mod space_monitor;
-pub mod storage_monitor;
+
+pub use holdfast_keeper::storage_monitor;

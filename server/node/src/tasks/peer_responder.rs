@@ -103,7 +103,9 @@ impl PeerHandler for PeerResponder {
             PeerRequest::RecallDelegation { dir } => {
                 match node.cluster.return_delegation(dir).await {
                     Ok(()) => PeerReply::Done,
-                    Err(_) if storage_health::should_peers_keep_waiting(&node) => PeerReply::NotNow,
+                    Err(_) if storage_health::should_peers_keep_waiting(&*node) => {
+                        PeerReply::NotNow
+                    }
                     // The return waits for storage steps. Without a reply, the requester reports
                     // this node, which is then fenced.
                     Err(_) => std::future::pending().await,

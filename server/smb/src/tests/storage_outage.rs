@@ -96,8 +96,7 @@ impl OutageFixture {
 
     async fn probe(&self, error: Option<VfsError>) {
         *self.storage.error.lock() = error;
-        storage_monitor::probe(&self.node, &self.node.volume(VOLUME).unwrap(), ProbeDepth::Write)
-            .await;
+        storage_monitor::probe(&*self.node, VOLUME, ProbeDepth::Write).await;
     }
 
     async fn kill_mount(&self) {
@@ -108,8 +107,8 @@ impl OutageFixture {
     async fn advance_clock(&mut self, seconds: u64) {
         for _ in 0..seconds {
             testing::advance_clocks(Duration::from_secs(1));
-            storage_monitor::report(&self.node).await;
-            self.comparison.review(&self.node);
+            storage_monitor::report(&*self.node).await;
+            self.comparison.review(&*self.node);
         }
     }
 

@@ -1,69 +1,127 @@
-//! The volume's block device. A server has no other.
+//! The volume's block device, and the SCSI commands to the shared disk.
 
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
 
 use holdfast_device::DeviceError;
+use holdfast_mounter::host::{
+    BlockDevices, OpenDevice, ScsiCompletion, Superblock, Transfer, retry_briefly,
+};
 
-use super::{SHARED_DISK, retry_briefly, system_call, this_host, with_server};
+use super::{
+    DEVICE_NUMBER, ModelHost, SHARED_DISK, delay_if_slow, system_call, this_host, with_server,
+};
+use crate::kernel::shared_disk::{self, ScsiError};
 use crate::kernel::{self, Health};
 use crate::{runtime, world};
 
-pub const DEVICE_NUMBER: u64 = 1;
+/// With this delay, an inspection takes longer than a stall of the storage.
+const SLOW_COMMAND_DELAY: Duration = Duration::from_millis(1600);
+const STATUS_RESERVATION_CONFLICT: u8 = 0x18;
+/// `DID_TRANSPORT_FAILFAST`.
+const HOST_TRANSPORT_FAILED: u16 = 0x0f;
+/// In the superblock of DRBD 8.4's metadata, at the bytes 60 to 63.
+const DRBD_MAGIC: [u8; 4] = [0x83, 0x74, 0x02, 0x6b];
 
-pub struct OpenDevice;
+impl BlockDevices for ModelHost {
+    fn device_number(&self, path: &Path) -> Option<u64> {
+        let exists = path.as_os_str() == SHARED_DISK || with_server(|server| server.drbd.is_some());
+        exists.then_some(DEVICE_NUMBER)
+    }
 
-pub fn number(path: &Path) -> Option<u64> {
-    let exists = path.as_os_str() == SHARED_DISK || with_server(|server| server.drbd.is_some());
-    exists.then_some(DEVICE_NUMBER)
+    fn kernel_name(&self, _: u64) -> Result<String, DeviceError> {
+        Ok("sdb".to_owned())
+    }
+
+    fn lower_devices(&self, _: u64) -> Result<Vec<String>, DeviceError> {
+        Ok(Vec::new())
+    }
+
+    fn upper_devices(&self, _: u64) -> Result<Vec<String>, DeviceError> {
+        Ok(Vec::new())
+    }
+
+    fn size_bytes(&self, _: &Path) -> Option<u64> {
+        Some(1 << 30)
+    }
+
+    /// A disk that does not hang completes requests all the time.
+    fn completed_requests(&self, _: &Path) -> Option<u64> {
+        let is_hanging = world::with(|world| world.own_disk_health(this_host()) == Health::Hanging);
+        Some(if is_hanging { 0 } else { runtime::now().as_millis() as u64 })
+    }
+
+    fn completed_writes(&self, _: &Path) -> Option<u64> {
+        Some(with_server(|server| server.completed_writes))
+    }
+
+    fn open_device(&self, _: &Path) -> Result<Box<dyn OpenDevice>, DeviceError> {
+        Ok(Box::new(ScsiPath))
+    }
+
+    /// The helper reads only the first block of DRBD's metadata.
+    fn read_block(&self, _: &Path, _offset: u64) -> Result<Vec<u8>, DeviceError> {
+        let mut block = vec![0; 4096];
+        if with_server(|server| server.disk.metadata.is_some()) {
+            block[60..64].copy_from_slice(&DRBD_MAGIC);
+        }
+        Ok(block)
+    }
+
+    fn read_superblock(&self, _: &Path) -> Result<Option<Superblock>, DeviceError> {
+        let superblock = Superblock {
+            fs_type: "xfs",
+            uuid: String::new(),
+            label: String::new(),
+            has_journal: true,
+        };
+        Ok(system_call(kernel::read_blocks)?.has_file_system().then_some(superblock))
+    }
+
+    /// Reads from the disk below DRBD, or from the shared disk.
+    fn probe(&self, _: &Path) -> Result<(), DeviceError> {
+        Ok(system_call(kernel::reach_own_disk)?)
+    }
+
+    /// The model has no cache.
+    fn drop_cache(&self, _: &Path) -> Result<(), DeviceError> {
+        Ok(())
+    }
+
+    fn check_unused(&self, _: &Path) -> Result<(), DeviceError> {
+        retry_briefly(self, || match with_server(|server| server.file_system.is_some()) {
+            true => Err(DeviceError("The device is still in use on this host.".to_owned())),
+            false => Ok(()),
+        })
+    }
 }
 
-pub fn sysfs_directory(_: u64) -> PathBuf {
-    "/sys/block/sdb".into()
-}
+/// The calling server's path to the shared disk.
+struct ScsiPath;
 
-pub fn kernel_name(_: u64) -> Result<String, DeviceError> {
-    Ok("sdb".to_owned())
-}
+impl OpenDevice for ScsiPath {
+    fn scsi_command(
+        &self,
+        command: &[u8; 10],
+        transfer: &mut Transfer,
+    ) -> io::Result<ScsiCompletion> {
+        delay_if_slow(SLOW_COMMAND_DELAY);
+        let command = *command;
+        let data = if let Transfer::ToDevice(data) = transfer { data.to_vec() } else { Vec::new() };
+        let mut completion = ScsiCompletion::default();
+        match (system_call(move |host| shared_disk::execute(host, command, data)), transfer) {
+            (Ok(response), Transfer::FromDevice(buffer)) => {
+                buffer[..response.len()].copy_from_slice(&response);
+            }
+            (Ok(_), _) => {}
+            (Err(ScsiError::Conflict), _) => completion.status = STATUS_RESERVATION_CONFLICT,
+            (Err(ScsiError::Transport), _) => completion.host_status = HOST_TRANSPORT_FAILED,
+        }
+        Ok(completion)
+    }
 
-pub fn size_bytes(_: &Path) -> Option<u64> {
-    Some(1 << 30)
-}
-
-pub fn lower_devices(_: u64) -> Result<Vec<String>, DeviceError> {
-    Ok(Vec::new())
-}
-
-pub fn upper_devices(_: u64) -> Result<Vec<String>, DeviceError> {
-    Ok(Vec::new())
-}
-
-pub fn open(_: &Path) -> Result<OpenDevice, DeviceError> {
-    Ok(OpenDevice)
-}
-
-/// The model has no cache.
-pub fn drop_cache(_: &Path) -> Result<(), DeviceError> {
-    Ok(())
-}
-
-pub fn check_unused(_: &Path) -> Result<(), DeviceError> {
-    retry_briefly(|| match with_server(|server| server.file_system.is_some()) {
-        true => Err(DeviceError("The device is still in use on this host.".to_owned())),
-        false => Ok(()),
-    })
-}
-
-/// Reads from the disk below DRBD, or from the shared disk.
-pub fn probe(_: &Path) -> Result<(), DeviceError> {
-    Ok(system_call(kernel::reach_own_disk)?)
-}
-
-pub fn completed_writes(_: &Path) -> Option<u64> {
-    Some(with_server(|server| server.completed_writes))
-}
-
-/// A disk that does not hang completes requests all the time.
-pub fn completed_requests(_: &Path) -> Option<u64> {
-    let is_hanging = world::with(|world| world.own_disk_health(this_host()) == Health::Hanging);
-    Some(if is_hanging { 0 } else { runtime::now().as_millis() as u64 })
+    fn nvme_command(&self, _opcode: u8, _dwords: [u32; 2], _: &mut [u8]) -> io::Result<u32> {
+        unreachable!("the shared disk of the model is a SCSI disk")
+    }
 }

@@ -1,71 +1,54 @@
 //! The files of a server that the helper reads and writes.
 
-pub mod drbd_metadata {
-    use std::path::Path;
+use std::path::{Path, PathBuf};
 
-    use holdfast_device::DeviceError;
+use holdfast_device::DeviceError;
+use holdfast_mounter::host::Files;
 
-    use crate::host::with_server;
+use super::{MOUNT_POINT, ModelHost, with_server};
 
-    pub fn exists(_disk: &Path, _index: &str) -> Result<bool, DeviceError> {
-        Ok(with_server(|server| server.disk.metadata.is_some()))
+const PROC_FILE: &str = "/proc/drbd";
+const SYSTEM_FILES: [(&str, &str); 4] = [
+    (PROC_FILE, "version: 8.4.11 (api:1/proto:86-101)\n"),
+    ("/sys/module/drbd/parameters/usermode_helper", "/sbin/drbdadm\n"),
+    ("/usr/bin/holdfast", ""),
+    ("/sys/dev/block/0:1/device/scsi_disk", ""),
+];
+
+impl Files for ModelHost {
+    fn read_file(&self, path: &Path) -> Result<Option<String>, DeviceError> {
+        let Some((name, content)) = SYSTEM_FILES.iter().find(|(name, _)| path.as_os_str() == *name)
+        else {
+            return Ok(with_server(|server| server.run_files.get(path).cloned()));
+        };
+        let mut text = (*content).to_owned();
+        if *name == PROC_FILE {
+            text.extend(with_server(|server| {
+                server.drbd.as_ref().map(|resource| resource.proc_line())
+            }));
+        }
+        Ok(Some(text))
     }
-}
 
-pub mod json_file {
-    use std::path::Path;
-
-    use holdfast_device::DeviceError;
-    use serde::Serialize;
-    use serde::de::DeserializeOwned;
-
-    use crate::host::with_server;
-
-    pub fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DeviceError> {
-        let text = with_server(|server| server.run_files.get(path).cloned());
-        Ok(text.map(|text| serde_json::from_str(&text).expect("the helper has written it")))
-    }
-
-    pub fn write(path: &Path, value: &impl Serialize) -> Result<(), DeviceError> {
-        let text = serde_json::to_string(value).expect("a record can be encoded");
-        with_server(|server| server.run_files.insert(path.to_owned(), text));
+    fn replace_file(&self, path: &Path, text: &str) -> Result<(), DeviceError> {
+        with_server(|server| server.run_files.insert(path.to_owned(), text.to_owned()));
         Ok(())
     }
 
-    pub fn remove(path: &Path) -> Result<(), DeviceError> {
+    fn remove_file(&self, path: &Path) -> Result<(), DeviceError> {
         with_server(|server| server.run_files.remove(path));
         Ok(())
     }
-}
 
-pub mod system_file {
-    use std::path::Path;
-
-    use holdfast_device::DeviceError;
-
-    use crate::host::with_server;
-
-    const PROC_FILE: &str = "/proc/drbd";
-    const FILES: [(&str, &str); 4] = [
-        (PROC_FILE, "version: 8.4.11 (api:1/proto:86-101)\n"),
-        ("/sys/module/drbd/parameters/usermode_helper", "/sbin/drbdadm\n"),
-        ("/usr/bin/holdfast", ""),
-        ("/sys/block/sdb/device/scsi_disk", ""),
-    ];
-
-    fn content(path: &Path) -> Option<&'static str> {
-        FILES.iter().find(|(known, _)| path.as_os_str() == *known).map(|(_, content)| *content)
+    fn exists(&self, path: &Path) -> bool {
+        self.read_file(path).is_ok_and(|text| text.is_some())
     }
 
-    pub fn read(path: &Path) -> Result<Option<String>, DeviceError> {
-        let mut text = content(path).map(str::to_owned);
-        if let Some(text) = text.as_mut().filter(|_| path.as_os_str() == PROC_FILE) {
-            text.extend(with_server(|server| server.drbd.as_ref().map(|it| it.proc_line())));
-        }
-        Ok(text)
+    fn is_directory(&self, path: &Path) -> bool {
+        path.as_os_str() == MOUNT_POINT
     }
 
-    pub fn exists(path: &Path) -> bool {
-        content(path).is_some()
+    fn resolve(&self, path: &Path) -> PathBuf {
+        path.to_owned()
     }
 }

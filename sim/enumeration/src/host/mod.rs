@@ -1,38 +1,35 @@
-//! Stands in for `server/mounter/src/host/`, through which the drivers reach the system. Calls block, as the real ones do.
+//! The helper's port to its host, over the model of the kernel. Calls block, as the real ones do.
 
-pub mod block_device;
-#[path = "../../../../server/mounter/src/host/conflicts.rs"]
-pub mod conflicts;
-pub mod file_system;
+mod block_device;
+mod file_system;
 mod files;
-pub mod ioctl;
-pub mod mount_table;
-pub mod program;
-pub mod superblock;
+mod program;
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use holdfast_device::DeviceError;
-use real_tokio::sync::oneshot;
+use holdfast_device::{DeviceError, OwnershipAnswer};
+use holdfast_mounter::host::{Host, Instant, Threads};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
 
-pub use self::files::{drbd_metadata, json_file, system_file};
 use crate::faults::{Condition, Part};
 use crate::kernel::{self, IoError};
-use crate::runtime::Process;
-use crate::runtime::mutex::{Mutex, MutexGuard};
 use crate::runtime::threads::block_on;
-pub use crate::runtime::time::Instant;
 use crate::runtime::time::sleep;
+use crate::runtime::{Process, now};
 use crate::server::Server;
 use crate::world;
 
 pub const DRBD_RESOURCE: &str = "r0";
 pub const SHARED_DISK: &str = "/dev/sdb";
-/// The real `conflicts` checks that the mount point is a directory.
-pub const MOUNT_POINT: &str = "/";
+pub const MOUNT_POINT: &str = "/srv/data";
+/// A server has no other block device than the volume's.
+const DEVICE_NUMBER: u64 = 1;
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-const RETRIES_MAX: usize = 10;
+/// The server on which the calling process runs.
+pub struct ModelHost;
 
 fn this_host() -> usize {
     Process::current().host().expect("the helper runs on a server")
@@ -59,33 +56,41 @@ impl From<IoError> for DeviceError {
     }
 }
 
-pub fn retry_briefly<T, E>(mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    for _ in 0..RETRIES_MAX {
-        if let Ok(value) = attempt() {
-            return Ok(value);
-        }
-        block_on(sleep(RETRY_INTERVAL));
+impl Host for ModelHost {}
+
+impl Threads for ModelHost {
+    fn now(&self) -> Instant {
+        // The helper uses only differences, so any instant can stand for the start of a case.
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        *START + now()
     }
-    attempt()
-}
 
-pub fn is_root() -> bool {
-    true
-}
+    fn sleep(&self, duration: Duration) {
+        block_on(sleep(duration));
+    }
 
-pub fn now() -> Instant {
-    Instant::now()
-}
+    /// Leaves room for the numbers that the caller counts from it.
+    fn random_number(&self) -> Result<u64, DeviceError> {
+        Ok(world::with(|world| world.new_number()) << 32)
+    }
 
-/// Leaves room for the numbers that the caller counts from it.
-pub fn random_number() -> Result<u64, DeviceError> {
-    Ok(world::with(|world| world.new_number()) << 32)
-}
+    fn wait_for(&self, answer: oneshot::Receiver<OwnershipAnswer>) -> Option<OwnershipAnswer> {
+        block_on(answer).ok()
+    }
 
-pub fn wait_for<T>(receiver: oneshot::Receiver<T>) -> Option<T> {
-    block_on(receiver).ok()
-}
+    fn lock<'m>(&self, mutex: &'m Mutex<()>) -> MutexGuard<'m, ()> {
+        self.lock_within(mutex, Duration::MAX).expect("the wait has no limit")
+    }
 
-pub fn lock_within<T>(mutex: &Mutex<T>, limit: Duration) -> Option<MutexGuard<'_, T>> {
-    mutex.try_lock_for(limit)
+    /// A wait of the lock itself would block the executor's thread.
+    fn lock_within<'m>(&self, mutex: &'m Mutex<()>, limit: Duration) -> Option<MutexGuard<'m, ()>> {
+        let started_at = now();
+        loop {
+            let guard = mutex.try_lock();
+            if guard.is_some() || now() - started_at >= limit {
+                return guard;
+            }
+            self.sleep(LOCK_RETRY_INTERVAL);
+        }
+    }
 }

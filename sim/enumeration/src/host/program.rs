@@ -1,63 +1,48 @@
 //! Runs the tools of DRBD in the model. A program outlives the helper that has started it.
 
-use std::ffi::OsStr;
 use std::path::Path;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use holdfast_device::DeviceError;
+use holdfast_mounter::host::{Finished, Program, Programs};
 
-use super::{delay_if_slow, system_call};
+use super::{ModelHost, delay_if_slow, system_call};
 use crate::kernel::drbd::commands;
 
 /// With this delay, an inspection takes longer than a stall of the storage.
 const SLOW_START_DELAY: Duration = Duration::from_millis(3500);
 
-pub struct Program {
-    words: Vec<String>,
-}
-
-pub struct Finished {
-    pub status: ExitStatus,
-}
-
-impl Finished {
-    pub fn message(&self) -> String {
-        String::new()
-    }
-}
-
-impl Program {
-    pub fn new(path: &Path, _: &[impl AsRef<str>]) -> Program {
-        unreachable!("the model has no program {}", path.display())
+impl Programs for ModelHost {
+    fn is_root(&self) -> bool {
+        true
     }
 
-    pub fn system(name: &str, _package: &str, arguments: &[&str]) -> Result<Program, DeviceError> {
-        Ok(Program { words: [name].iter().chain(arguments).map(|word| word.to_string()).collect() })
-    }
-
-    pub fn env(self, _: &str, _: impl AsRef<OsStr>) -> Program {
-        self
-    }
-
-    /// A tool of DRBD that waits for a disk cannot be killed, so a limit changes nothing.
-    pub fn time_limit(self, _: Option<Duration>) -> Program {
-        self
-    }
-
-    pub fn run(self) -> Result<String, DeviceError> {
+    /// A tool of DRBD that waits for a disk cannot be killed, so a time limit changes nothing.
+    fn run_tool(
+        &self,
+        name: &str,
+        _package: &str,
+        arguments: &[&str],
+        _: Option<Duration>,
+    ) -> Result<String, DeviceError> {
+        let words: Vec<String> =
+            [name].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
         delay_if_slow(SLOW_START_DELAY);
         system_call(async move |host| {
-            let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
             commands::run(host, &words).await
         })
     }
 
-    pub fn finish(&mut self) -> Result<Finished, DeviceError> {
-        unreachable!("only the test of the fence reads an exit status")
+    fn run(&self, _: Program) -> Result<(), DeviceError> {
+        unreachable!("the search has no device with an administrator's commands")
     }
-}
 
-pub fn check_trusted(_: &Path) -> Result<(), DeviceError> {
-    Ok(())
+    fn finish(&self, _: Program) -> Result<Finished, DeviceError> {
+        unreachable!("the search does not test the fence")
+    }
+
+    fn check_trusted(&self, _: &Path) -> Result<(), DeviceError> {
+        Ok(())
+    }
 }

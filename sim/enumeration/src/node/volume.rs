@@ -1,50 +1,23 @@
 //! The node's use of the mounted file system: its open volume, its probes, and the generation file.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_device::{DeviceError, GenerationStamp, StampError, VolumeGrant};
+use holdfast_keeper::moving_volumes::MountOpener;
+use holdfast_keeper::ports::{Log, Storage};
+use holdfast_keeper::storage_health::StorageHealth;
 use holdfast_proto::types::VolumeId;
+use holdfast_vfs::{ProbeDepth, VfsError, VfsResult};
 
-use super::cluster::Ended;
-use super::{Gate, Issuer};
+use super::Node;
 use crate::faults::{Condition, Part};
 use crate::kernel::content::Write;
 use crate::kernel::mounts::Reference;
 use crate::kernel::{self, IoError};
-use crate::moving_volumes::MountOpener;
-use crate::runtime::mutex::Mutex;
-use crate::world::{self, VOLUME};
-
-pub trait Vfs: Send + Sync {
-    fn reference(&self) -> &Reference;
-}
-
-impl Vfs for Reference {
-    fn reference(&self) -> &Reference {
-        self
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum ProbeDepth {
-    Read,
-    Write,
-}
-
-#[derive(Debug)]
-#[expect(dead_code, reason = "the storage monitor names errors that only other storage has")]
-pub enum VfsError {
-    Unavailable,
-    Fenced,
-    Io,
-}
-
-impl std::fmt::Display for VfsError {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter) -> std::fmt::Result {
-        write!(formatter, "{self:?}")
-    }
-}
+use crate::rules::Rule;
+use crate::world;
 
 /// Runs `work` in the kernel. Until it returns, the node's process cannot exit.
 pub fn system_call<T: Send + 'static>(
@@ -68,61 +41,53 @@ pub fn system_call<T: Send + 'static>(
     })
 }
 
-#[derive(Clone)]
-pub struct Volume(Arc<dyn Vfs>);
+/// A node has one volume.
+impl Storage for Node {
+    type Mount = Reference;
+    type Volume = Arc<Reference>;
 
-impl Volume {
-    pub fn new(vfs: Arc<dyn Vfs>) -> Volume {
-        Volume(vfs)
+    fn health(&self) -> &StorageHealth {
+        &self.health
     }
 
-    pub fn id(&self) -> VolumeId {
-        VOLUME
+    fn volume(&self, _: VolumeId) -> Option<Arc<Reference>> {
+        self.volume.lock().clone()
     }
 
-    pub fn reference(&self) -> &Reference {
-        self.0.reference()
+    fn add_volume(&self, root: Reference) {
+        let is_kept = world::with(|world| world.follows(Rule::NodeKeepsVolumeOpen));
+        *self.volume.lock() = is_kept.then(|| Arc::new(root));
     }
 
-    pub fn has_clones(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
+    fn remove_volume(&self, _: VolumeId) -> Option<Arc<Reference>> {
+        self.volume.lock().take()
     }
 
-    pub async fn enter(&self, gate: &Gate) -> Result<&Volume, Ended> {
-        gate.wait_for_node_lease().await.map(|()| self)
+    fn is_referenced(&self, _: VolumeId) -> bool {
+        self.volume.lock().as_ref().is_some_and(Node::has_clones)
     }
 
-    pub async fn sync_all_names(&self, issuer: Issuer) -> Result<(), VfsError> {
-        self.probe(issuer, ProbeDepth::Write).await
+    fn has_clones(volume: &Arc<Reference>) -> bool {
+        Arc::strong_count(volume) > 1
     }
 
-    pub async fn probe(&self, _: Issuer, depth: ProbeDepth) -> Result<(), VfsError> {
-        let probe = system_call(self.reference().clone(), async move |file_system| match depth {
+    async fn probe(&self, volume: &Arc<Reference>, depth: ProbeDepth) -> VfsResult<()> {
+        let probe = system_call(Reference::clone(volume), async move |file_system| match depth {
             ProbeDepth::Read => file_system.stat().await,
             ProbeDepth::Write => file_system.write(Write::Journal).await,
         });
-        probe.await.map_err(|IoError| VfsError::Io)
-    }
-}
-
-#[derive(Default)]
-pub struct Volumes(Mutex<Option<Volume>>);
-
-impl Volumes {
-    pub fn get(&self) -> Option<Volume> {
-        self.0.lock().clone()
+        probe.await.map_err(|IoError| VfsError::Io { operation: "probe", reason: "EIO".to_owned() })
     }
 
-    pub fn insert(&self, volume: Volume) {
-        *self.0.lock() = Some(volume);
+    async fn sync_names(&self, volume: &Arc<Reference>) -> VfsResult<()> {
+        if !self.wait_for_lease().await {
+            return Ok(());
+        }
+        self.probe(volume, ProbeDepth::Write).await
     }
 
-    pub fn remove(&self, _: VolumeId) -> Option<Volume> {
-        self.0.lock().take()
-    }
-
-    pub fn is_referenced(&self, _: VolumeId) -> bool {
-        self.0.lock().as_ref().is_some_and(Volume::has_clones)
+    fn oldest_operation_start(&self) -> Option<Duration> {
+        *self.operation_start.lock()
     }
 }
 
@@ -138,11 +103,11 @@ impl Opener {
 }
 
 #[async_trait]
-impl MountOpener for Opener {
-    async fn open(&self, _: VolumeGrant) -> Result<Arc<dyn Vfs>, DeviceError> {
+impl MountOpener<Reference> for Opener {
+    async fn open(&self, _: VolumeGrant) -> Result<Reference, DeviceError> {
         let root = self.open_root()?;
         system_call(root.clone(), async |root| root.read().await).await?;
-        Ok(Arc::new(root))
+        Ok(root)
     }
 
     async fn read_stamp(&self) -> Result<Option<GenerationStamp>, DeviceError> {

@@ -2,7 +2,6 @@
 //!
 //! Each thread of the search has its own executor, and plays one case at a time.
 
-pub mod mutex;
 pub mod threads;
 pub mod time;
 
@@ -193,7 +192,7 @@ impl Process {
         self,
         work: F,
     ) -> impl Future<Output = Option<T>> + use<T, F> {
-        let (sender, receiver) = real_tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         // The send fails only if the caller no longer waits.
         self.spawn(async move { drop(sender.send(work.await)) });
         async { receiver.await.ok() }

@@ -25,7 +25,7 @@ const KNOWN_FINDINGS: &[KnownFinding] = &[
         oracles: &[StaleData],
         concerns: |case, played| {
             let before_replacement = played.trace.split("REPAIR owner-data-disk:returns-").next();
-            matches!(case.phase, Phase::Founding | Phase::Recovering)
+            matches!(case.phase, Phase::Founding | Phase::Recovering | Phase::Updating)
                 && played.is_data_lost
                 && before_replacement.is_some_and(|trace| !trace.contains("previous: None, next"))
         },

@@ -14,16 +14,18 @@ use std::collections::BTreeMap;
 use std::sync::RwLock;
 
 use holdfast_enumeration::{Case, Coverage, Played, Search, Settings, play};
+use holdfast_machine::inconsistency;
 
 const SLICE: Coverage = Coverage { single_stride: 8, pair_stride: 499 };
 const FAILURES_SHOWN: usize = 60;
 
-/// A planted bug affects the whole process, so its test runs alone.
+/// A planted bug and the count of inconsistencies affect the whole process, so their tests run alone.
 static UNCHANGED_PRODUCT: RwLock<()> = RwLock::new(());
 
 #[test]
 fn no_fault_and_no_pair_of_faults_violates_an_oracle() {
     let _product = UNCHANGED_PRODUCT.read();
+    let reports_before = inconsistency::count();
     let choice = std::env::var("HOLDFAST_ENUMERATION").ok();
     let search =
         Search { settings: Settings { disabled_rule: rules::disable_chosen(), is_traced: false } };
@@ -38,10 +40,26 @@ fn no_fault_and_no_pair_of_faults_violates_an_oracle() {
             cases.split(',').map(|it| show(it.parse().unwrap(), search.settings)).collect()
         }
     };
-    print_counts(&results);
+    check(&results, if choice.is_some() { usize::MAX } else { FAILURES_SHOWN });
+    assert_eq!(inconsistency::count(), reports_before, "an assertion of the product has failed");
+}
+
+#[test]
+fn a_stopped_cluster_of_release_0_4_opens_whole_although_its_outdated_copy_boots_first() {
+    let _product = UNCHANGED_PRODUCT.read();
+    let results = Search::default().run_singles("drbd updating".parse().unwrap(), SLICE);
+    check(&results, FAILURES_SHOWN);
+    let (_, without_faults) = results.last().unwrap();
+    let volume = without_faults.volume.as_ref().unwrap();
+    assert!(volume.generation.is_some() && volume.current_copies().count() == 2, "{volume:?}");
+}
+
+/// Fails if a case violates an oracle, and no known finding explains that.
+fn check(results: &[(Case, Played)], shown: usize) {
+    print_counts(results);
     let mut failures = Vec::new();
     let mut known = BTreeMap::<&str, usize>::new();
-    for (case, played) in &results {
+    for (case, played) in results {
         let Some(violation) = &played.violation else { continue };
         match known_findings::find(case, played, violation.oracle) {
             Some(name) => *known.entry(name).or_default() += 1,
@@ -51,7 +69,6 @@ fn no_fault_and_no_pair_of_faults_violates_an_oracle() {
         }
     }
     known.iter().for_each(|(name, count)| println!("{count} cases show the known finding {name}"));
-    let shown = if choice.is_some() { failures.len() } else { FAILURES_SHOWN };
     failures.iter().take(shown).for_each(|failure| println!("{failure}"));
     assert!(failures.is_empty(), "{} cases violate an oracle", failures.len());
 }

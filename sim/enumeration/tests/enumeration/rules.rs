@@ -3,6 +3,7 @@
 use holdfast_enumeration::Oracle::*;
 use holdfast_enumeration::Rule::*;
 use holdfast_enumeration::{Case, Oracle, Rule, Settings, play};
+use holdfast_machine::inconsistency;
 
 use crate::UNCHANGED_PRODUCT;
 
@@ -94,6 +95,30 @@ fn each_rule_of_node_helper_and_device_is_needed() {
         missed.extend(result.err().map(|problem| format!("without {rule:?}, {problem}")));
     }
     assert!(missed.is_empty(), "{missed:#?}");
+}
+
+#[test]
+fn the_keeper_reports_a_node_that_breaks_a_rule_of_its_ports() {
+    let _product = UNCHANGED_PRODUCT.write();
+    for (rule, line, report) in [
+        (NodeWaitsForUpdate, "drbd updating", "below state version 24"),
+        (GenerationsAreRandom, "drbd serving", "equals the one before it"),
+        (NodeKeepsVolumeOpen, "shared-disk serving", "does not have it open"),
+        (OnlyKeeperAdmitsClients, "shared-disk serving", "that this node does not serve"),
+    ] {
+        let case = line.parse().unwrap();
+        let reports_before = inconsistency::count();
+        let outcome = std::panic::catch_unwind(|| violated(case, Some(rule)));
+        let reports = inconsistency::count();
+        assert_eq!(violated(case, None), None, "{line}");
+        assert!(reports > reports_before, "nothing is reported without {rule:?}");
+        assert_eq!(inconsistency::count(), reports, "{line}");
+        // A report panics only with debug assertions.
+        if let Err(panic) = outcome {
+            let message = panic.downcast::<String>().unwrap();
+            assert!(message.contains(report), "without {rule:?}: {message}");
+        }
+    }
 }
 
 #[cfg(feature = "planted")]

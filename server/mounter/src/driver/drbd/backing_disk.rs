@@ -6,8 +6,8 @@ use std::time::Duration;
 use holdfast_device::DeviceError;
 
 use super::status::{Disk, Status};
-use super::{DrbdDriver, drbdadm};
-use crate::host::{self, Instant, block_device, drbd_metadata};
+use super::{DrbdDriver, metadata};
+use crate::host::Instant;
 
 /// Between attempts to attach a disk that seems empty. Each takes a lock that `drbdadm create-md` needs too.
 const EMPTY_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -40,8 +40,8 @@ impl BackingDisk {
         }
     }
 
-    pub fn note_start_failure(&mut self, error: DeviceError) {
-        self.start_failure = Some((host::now(), error));
+    pub fn note_start_failure(&mut self, error: DeviceError, now: Instant) {
+        self.start_failure = Some((now, error));
     }
 
     pub fn path(&self) -> Option<PathBuf> {
@@ -52,8 +52,8 @@ impl BackingDisk {
         self.has_metadata == Some(false)
     }
 
-    pub fn is_start_due(&self) -> bool {
-        let is_recent = |(at, _): &(Instant, _)| host::now() - *at < EMPTY_DISK_RETRY_INTERVAL;
+    pub fn is_start_due(&self, now: Instant) -> bool {
+        let is_recent = |(at, _): &(Instant, _)| now - *at < EMPTY_DISK_RETRY_INTERVAL;
         !(self.is_empty() && self.start_failure.as_ref().is_some_and(is_recent))
     }
 
@@ -96,7 +96,7 @@ impl BackingDisk {
 
 impl DrbdDriver {
     pub(super) fn read_layout(&self) -> Result<(), DeviceError> {
-        let ask = |command| drbdadm(&[command, &self.resource]).map(|it| it.trim().to_owned());
+        let ask = |command| self.drbdadm(&[command, &self.resource]).map(|it| it.trim().to_owned());
         let disk = PathBuf::from(ask("sh-ll-dev")?);
         let metadata_index = ask("sh-md-idx")?;
         let metadata_disk =
@@ -108,7 +108,7 @@ impl DrbdDriver {
     }
 
     pub(super) fn probe_backing_disk(&self, disk: &Path) -> Result<(), DeviceError> {
-        let outcome = block_device::probe(disk).and_then(|()| self.find_metadata());
+        let outcome = self.host.probe(disk).and_then(|()| self.find_metadata());
         self.backing_disk.lock().has_metadata = outcome.clone().unwrap_or(None);
         outcome.map(drop)
     }
@@ -118,7 +118,9 @@ impl DrbdDriver {
             let known = self.backing_disk.lock();
             known.layout.clone().filter(|_| !known.is_attached)
         };
-        layout.map(|it| drbd_metadata::exists(&it.metadata_disk, &it.metadata_index)).transpose()
+        layout
+            .map(|it| metadata::exists(self.host, &it.metadata_disk, &it.metadata_index))
+            .transpose()
     }
 }
 
@@ -135,18 +137,21 @@ mod tests {
     fn only_the_repair_that_fits_the_disk_is_printed() {
         let mut status = secondary("Diskless Connected Primary Established UpToDate");
         let mut disk = BackingDisk::default();
-        disk.note_start_failure(DeviceError("`drbdadm attach r0` failed.".to_owned()));
+        disk.note_start_failure(
+            DeviceError("`drbdadm attach r0` failed.".to_owned()),
+            Instant::now(),
+        );
         assert_eq!(commands(&disk, Some(&status)), [""; 0]);
 
         disk.has_metadata = Some(true);
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm down r0"]);
         assert_eq!(commands(&disk, None), [""; 0]);
-        assert!(disk.is_start_due());
+        assert!(disk.is_start_due(Instant::now()));
 
         disk.has_metadata = Some(false);
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm create-md r0"]);
         assert_eq!(commands(&disk, None), ["drbdadm create-md r0"]);
-        assert!(!disk.is_start_due());
+        assert!(!disk.is_start_due(Instant::now()));
         status.is_primary = true;
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm create-md r0", "drbdadm attach r0"]);
     }

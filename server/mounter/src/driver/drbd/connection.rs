@@ -5,9 +5,8 @@ use std::time::Duration;
 use holdfast_device::{CopyPolicy, DeviceError};
 
 use super::status::{Connection, Disk, Status};
-use super::{DrbdDriver, Version, drbdadm, drbdsetup, loaded_version};
-use crate::host::program::Program;
-use crate::host::{self, Instant};
+use super::{DrbdDriver, TOOL_TIME_LIMIT, Version, loaded_version};
+use crate::host::Instant;
 
 /// DRBD 8.4 sometimes stops accepting its peer's connections while it waits for them. It is restarted after this time.
 const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -38,10 +37,9 @@ enum Step {
 }
 
 impl History {
-    pub fn note(&mut self, status: Option<&Status>) {
+    pub fn note(&mut self, status: Option<&Status>, now: Instant) {
         let is_connecting = status.is_some_and(|it| it.connection == Connection::Connecting);
-        self.connecting_since =
-            is_connecting.then(|| self.connecting_since.unwrap_or_else(host::now));
+        self.connecting_since = is_connecting.then(|| self.connecting_since.unwrap_or(now));
         // The next disk may be another one, and a primary writes content of its own.
         if status.is_none_or(|it| it.disk == Disk::Missing || it.is_primary) {
             self.is_overwritten = false;
@@ -122,7 +120,7 @@ impl DrbdDriver {
         let steps = {
             let mut history = self.history.lock();
             history.note_policy(&status, policy);
-            history.plan(&status, policy, host::now())
+            history.plan(&status, policy, self.host.now())
         };
         steps.into_iter().try_for_each(|step| self.carry_out(step, &status))
     }
@@ -135,11 +133,11 @@ impl DrbdDriver {
                 self.history.lock().refusals = 0;
             }
             Step::Outdate => {
-                drbdsetup(&["outdate", &self.minor(status)?])?.run()?;
+                self.drbdsetup(&["outdate", &self.minor(status)?])?;
                 tracing::info!(resource, "marked this host's copy as outdated");
             }
             Step::Invalidate => {
-                drbdsetup(&["invalidate", &self.minor(status)?])?.run()?;
+                self.drbdsetup(&["invalidate", &self.minor(status)?])?;
                 self.history.lock().is_overwritten = true;
                 tracing::warn!(resource, "this host's copy will be overwritten with the peer's");
             }
@@ -150,7 +148,7 @@ impl DrbdDriver {
                 self.history.lock().is_kept_apart = false;
                 // A command that fails may still have taken effect.
                 self.history.lock().discards = discards.then_some(true);
-                drbdadm(&arguments)?;
+                self.drbdadm(&arguments)?;
                 *self.peer_timeout_checked_at.lock() = None;
                 let mut history = self.history.lock();
                 history.discards = Some(discards);
@@ -170,20 +168,22 @@ impl DrbdDriver {
             }
             self.take_down()?;
         }
-        if !self.backing_disk.lock().is_start_due() {
+        if !self.backing_disk.lock().is_start_due(self.host.now()) {
             return Ok(None);
         }
         let started = self.bring_up().map(Some);
-        started.inspect_err(|error| self.backing_disk.lock().note_start_failure(error.clone()))
+        started.inspect_err(|error| {
+            self.backing_disk.lock().note_start_failure(error.clone(), self.host.now())
+        })
     }
 
     /// Does what `drbdadm up` does, except that it does not connect.
     fn bring_up(&self) -> Result<Status, DeviceError> {
-        if loaded_version()?.is_none() {
-            Program::system("modprobe", "kmod", &["drbd"])?.run()?;
+        if loaded_version(self.host)?.is_none() {
+            self.host.run_tool("modprobe", "kmod", &["drbd"], TOOL_TIME_LIMIT)?;
         }
         // The disk comes last, so that a resource with a disk is complete.
-        let commands: &[&str] = match loaded_version()? {
+        let commands: &[&str] = match loaded_version(self.host)? {
             Some(Version::V8) | None => &["new-resource", "new-minor", "attach"],
             Some(Version::V9) => &[
                 "new-resource",
@@ -194,7 +194,8 @@ impl DrbdDriver {
                 "attach",
             ],
         };
-        let started = commands.iter().try_for_each(|it| drbdadm(&[it, &self.resource]).map(drop));
+        let started =
+            commands.iter().try_for_each(|it| self.drbdadm(&[it, &self.resource]).map(drop));
         let status = self.status()?;
         if started.is_err() && status.as_ref().is_some_and(Status::is_half_started) {
             self.take_down()?;
@@ -222,7 +223,7 @@ mod tests {
     }
 
     fn plan(history: History, words: &str, policy: CopyPolicy) -> Vec<Step> {
-        history.plan(&secondary(words), policy, host::now())
+        history.plan(&secondary(words), policy, Instant::now())
     }
 
     #[test]
@@ -253,11 +254,11 @@ mod tests {
         assert_eq!(plan(history, inconsistent, Overwrite), [Step::Invalidate, CONNECT]);
         history.is_overwritten = true;
         assert_eq!(plan(history, inconsistent, Overwrite), [CONNECT]);
-        history.note(Some(&secondary(IN_SYNC)));
+        history.note(Some(&secondary(IN_SYNC)), Instant::now());
         assert_eq!(plan(history, IN_SYNC, Overwrite), []);
 
         let diskless = "Diskless Connected Primary Established UpToDate";
-        history.note(Some(&secondary(diskless)));
+        history.note(Some(&secondary(diskless)), Instant::now());
         assert_eq!(plan(history, diskless, Overwrite), [Step::Disconnect]);
     }
 
@@ -296,7 +297,7 @@ mod tests {
             let plan = |words, is_suspended| {
                 let mut status = secondary(words);
                 (status.is_primary, status.is_suspended) = (true, is_suspended);
-                History::default().plan(&status, policy, host::now())
+                History::default().plan(&status, policy, Instant::now())
             };
             assert_eq!(plan(ALONE, false), [CONNECT]);
             assert_eq!(plan(CONNECTING, false), []);
@@ -308,8 +309,8 @@ mod tests {
     fn an_attempt_to_connect_is_restarted_when_it_is_overdue() {
         let mut history = after_connect(false);
         let status = secondary(CONNECTING);
-        history.note(Some(&status));
-        let later = host::now() + CONNECT_TIME_LIMIT;
+        history.note(Some(&status), Instant::now());
+        let later = Instant::now() + CONNECT_TIME_LIMIT;
         assert_eq!(history.plan(&status, Keep, later), [Step::Disconnect, CONNECT]);
     }
 }

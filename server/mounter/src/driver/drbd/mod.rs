@@ -6,12 +6,14 @@
 mod backing_disk;
 mod configuration;
 mod connection;
+mod metadata;
 mod peer_timeout;
 mod proc_file;
 mod progress;
 mod status;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use holdfast_device::{CopyPolicy, CopyState, DetachMode, DeviceError, VolumeGrant};
 use parking_lot::Mutex;
@@ -22,14 +24,15 @@ use self::connection::History;
 use self::status::{Connection, Disk, Promotion, Status};
 use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
 use crate::FenceTest;
-use crate::host::program::{self, Program};
-use crate::host::{Instant, is_root, retry_briefly, system_file};
+use crate::host::{Host, Instant, Program, retry_briefly};
 
 /// If this variable is set, the handler only checks that it reaches the helper.
 pub const HANDLER_TEST_VARIABLE: &str = "HOLDFAST_FENCE_TEST";
 /// The handler's exit code after a successful test. DRBD gives it no meaning.
 pub const HANDLER_TEST_PASSED: u8 = 42;
 
+const PACKAGE: &str = "drbd-utils";
+const TOOL_TIME_LIMIT: Option<Duration> = Some(Duration::from_secs(30));
 const VERSION_FILE: &str = "/proc/drbd";
 /// The program through which the kernel runs handlers.
 const USERMODE_HELPER_FILE: &str = "/sys/module/drbd/parameters/usermode_helper";
@@ -41,18 +44,9 @@ pub enum Version {
 }
 
 /// Returns `None` if the kernel module is not loaded.
-pub fn loaded_version() -> Result<Option<Version>, DeviceError> {
-    let Some(text) = system_file::read(Path::new(VERSION_FILE))? else { return Ok(None) };
+pub fn loaded_version(host: &dyn Host) -> Result<Option<Version>, DeviceError> {
+    let Some(text) = host.read_file(Path::new(VERSION_FILE))? else { return Ok(None) };
     Ok(Some(if text.starts_with("version: 8.") { Version::V8 } else { Version::V9 }))
-}
-
-fn drbdsetup(arguments: &[&str]) -> Result<Program, DeviceError> {
-    Program::system("drbdsetup", "drbd-utils", arguments)
-}
-
-fn drbdadm(arguments: &[&str]) -> Result<String, DeviceError> {
-    let outcome = Program::system("drbdadm", "drbd-utils", arguments)?.run();
-    outcome.map_err(|error| DeviceError(without_secret(&error.0)))
 }
 
 /// drbdadm quotes the command lines that have failed. A secret can contain anything, so all that follows it is dropped.
@@ -64,6 +58,7 @@ fn without_secret(message: &str) -> String {
 }
 
 pub struct DrbdDriver {
+    host: &'static dyn Host,
     resource: String,
     /// Held while the disk is cut off or the resource is demoted, so that neither acts on a state that the other changes.
     teardown: Mutex<()>,
@@ -75,9 +70,10 @@ pub struct DrbdDriver {
 }
 
 impl DrbdDriver {
-    pub fn new(resource: &str) -> DrbdDriver {
+    pub fn new(host: &'static dyn Host, resource: &str) -> DrbdDriver {
         let resource = resource.to_owned();
         DrbdDriver {
+            host,
             resource,
             teardown: Mutex::new(()),
             known_minor: Mutex::default(),
@@ -87,15 +83,24 @@ impl DrbdDriver {
         }
     }
 
+    fn drbdsetup(&self, arguments: &[&str]) -> Result<String, DeviceError> {
+        self.host.run_tool("drbdsetup", PACKAGE, arguments, TOOL_TIME_LIMIT)
+    }
+
+    fn drbdadm(&self, arguments: &[&str]) -> Result<String, DeviceError> {
+        let outcome = self.host.run_tool("drbdadm", PACKAGE, arguments, TOOL_TIME_LIMIT);
+        outcome.map_err(|error| DeviceError(without_secret(&error.0)))
+    }
+
     /// Returns `None` if the resource is down.
     fn status(&self) -> Result<Option<Status>, DeviceError> {
-        if loaded_version()?.is_none() {
+        if loaded_version(self.host)?.is_none() {
             return Ok(None);
         }
-        let events = drbdsetup(&["events2", "--now", &self.resource])?.run()?;
+        let events = self.drbdsetup(&["events2", "--now", &self.resource])?;
         let status = Status::parse(&events, &self.resource);
         *self.known_minor.lock() = status.as_ref().and_then(|it| it.minor);
-        self.history.lock().note(status.as_ref());
+        self.history.lock().note(status.as_ref(), self.host.now());
         self.backing_disk.lock().note(status.as_ref());
         Ok(status)
     }
@@ -119,7 +124,7 @@ impl DrbdDriver {
 
     /// What `drbdsetup primary` and `secondary` take: a device in DRBD 8.4, and a resource in DRBD 9.
     fn role_target(&self, status: &Status) -> Result<String, DeviceError> {
-        match loaded_version()? {
+        match loaded_version(self.host)? {
             Some(Version::V8) => self.minor(status),
             Some(Version::V9) | None => Ok(self.resource.clone()),
         }
@@ -128,7 +133,7 @@ impl DrbdDriver {
     fn files(&self) -> Result<Configuration, DeviceError> {
         let resource = &self.resource;
         // The dump of a single resource lacks the section `common`.
-        Configuration::parse(&drbdadm(&["dump", "all"])?, resource).ok_or_else(|| {
+        Configuration::parse(&self.drbdadm(&["dump", "all"])?, resource).ok_or_else(|| {
             DeviceError(format!(
                 "DRBD has no resource {resource}. Define it in /etc/drbd.d/{resource}.res, or correct the name."
             ))
@@ -136,7 +141,7 @@ impl DrbdDriver {
     }
 
     fn configuration_problems(&self, files: &Configuration) -> Result<Vec<String>, DeviceError> {
-        let version = loaded_version()?;
+        let version = loaded_version(self.host)?;
         let mut problems = files.problems_in_files(version);
         if !problems.is_empty() {
             return Ok(problems);
@@ -144,15 +149,15 @@ impl DrbdDriver {
         // Without its handler, a host could neither take over nor outlive its peer.
         if let Some(program) = handler_program(files)
             && program.is_absolute()
-            && !system_file::exists(program)
+            && !self.host.exists(program)
         {
             let program = program.display();
             problems.push(format!(
                 "DRBD's fence-peer handler {program} does not exist. Correct its path."
             ));
         }
-        let Some(version) = version.filter(|_| is_root()) else { return Ok(problems) };
-        let helper = system_file::read(Path::new(USERMODE_HELPER_FILE))?.unwrap_or_default();
+        let Some(version) = version.filter(|_| self.host.is_root()) else { return Ok(problems) };
+        let helper = self.host.read_file(Path::new(USERMODE_HELPER_FILE))?.unwrap_or_default();
         if !helper.trim_end().ends_with("drbdadm") {
             problems.push(format!(
                 "The DRBD module does not run handlers through drbdadm. Write /sbin/drbdadm to {USERMODE_HELPER_FILE}, \
@@ -160,7 +165,7 @@ impl DrbdDriver {
             ));
         }
         if self.has_disk()? {
-            let shown = drbdsetup(&["show", &self.resource])?.run()?;
+            let shown = self.drbdsetup(&["show", &self.resource])?;
             let running = Configuration::parse(&shown, &self.resource);
             let found = running.map(|it| it.problems_in_kernel(version)).unwrap_or_default();
             // Without a disk, DRBD 8.4 shows no fencing policy. An abandon may just have detached it.
@@ -177,7 +182,9 @@ impl DrbdDriver {
 
     /// A graceful disconnect would need the peer, and would mark the secondary's disk as outdated.
     fn force_disconnect(&self) -> Result<(), DeviceError> {
-        let Err(error) = drbdadm(&["disconnect", "--force", &self.resource]) else { return Ok(()) };
+        let Err(error) = self.drbdadm(&["disconnect", "--force", &self.resource]) else {
+            return Ok(());
+        };
         // The command fails if DRBD has just disconnected by itself.
         match self.status()? {
             Some(status) if status.connection == Connection::StandAlone => Ok(()),
@@ -210,7 +217,7 @@ impl DrbdDriver {
         arguments.extend(promotion.needs_force.then_some("--force"));
         // Without its peer, DRBD now runs the handler, which waits for the log. The confirmation above does not answer
         // that query: the copies may have been reported as in sync since.
-        drbdsetup(&arguments)?.time_limit(None).run().map(drop)
+        self.host.run_tool("drbdsetup", PACKAGE, &arguments, None).map(drop)
     }
 
     /// The order matters: resumed I/O would otherwise reach the peer, or this host's stale copy.
@@ -220,20 +227,20 @@ impl DrbdDriver {
             self.force_disconnect()?;
         }
         if status.disk != Disk::Missing {
-            drbdsetup(&["detach", &minor, "--force"])?.run()?;
+            self.drbdsetup(&["detach", &minor, "--force"])?;
         }
-        drbdsetup(&["resume-io", &minor])?.run().map(drop)
+        self.drbdsetup(&["resume-io", &minor]).map(drop)
     }
 
     fn take_down(&self) -> Result<(), DeviceError> {
-        retry_briefly(|| drbdsetup(&["down", &self.resource])?.run()).map(drop)
+        retry_briefly(self.host, || self.drbdsetup(&["down", &self.resource])).map(drop)
     }
 
     fn test_handler(&self, handler: &str) -> Result<(), DeviceError> {
-        let finished = Program::new(Path::new("/bin/sh"), &["-c", handler])
+        let program = Program::new(Path::new("/bin/sh"), &["-c", handler])
             .env("DRBD_RESOURCE", &self.resource)
-            .env(HANDLER_TEST_VARIABLE, "1")
-            .finish()?;
+            .env(HANDLER_TEST_VARIABLE, "1");
+        let finished = self.host.finish(program)?;
         if finished.status.code() == Some(HANDLER_TEST_PASSED.into()) {
             return Ok(());
         }
@@ -307,9 +314,9 @@ impl Driver for DrbdDriver {
             let files = self.files()?;
             let mut problems = self.configuration_problems(&files)?;
             if let Some(program) = handler_program(&files).filter(|_| problems.is_empty()) {
-                problems.extend(program::check_trusted(program).err().map(|error| error.0));
+                problems.extend(self.host.check_trusted(program).err().map(|error| error.0));
             }
-            let status = if is_root() { self.status()? } else { None };
+            let status = if self.host.is_root() { self.status()? } else { None };
             let configured = files.minor().map(|minor| format!("/dev/drbd{minor}").into());
             Ok(Survey {
                 problems,
@@ -337,7 +344,7 @@ impl Driver for DrbdDriver {
     }
 
     fn fail_suspended_io(&self) -> Result<(), DeviceError> {
-        let _teardown = self.teardown.lock();
+        let _teardown = self.host.lock(&self.teardown);
         match self.status()? {
             Some(status) if status.is_suspended => self.cut_off(&status),
             _ => Ok(()),
@@ -346,7 +353,7 @@ impl Driver for DrbdDriver {
 
     /// A resource that was cut off is left down. `reconnect` starts it again.
     fn release(&self, _: Option<u64>, _: DetachMode) -> Result<(), DeviceError> {
-        let _teardown = self.teardown.lock();
+        let _teardown = self.host.lock(&self.teardown);
         let Some(status) = self.status()? else { return Ok(()) };
         if status.is_suspended {
             self.cut_off(&status)?;
@@ -357,7 +364,7 @@ impl Driver for DrbdDriver {
         }
         if status.is_primary {
             let target = self.role_target(&status)?;
-            retry_briefly(|| drbdsetup(&["secondary", &target])?.run())?;
+            retry_briefly(self.host, || self.drbdsetup(&["secondary", &target]))?;
         }
         Ok(())
     }
@@ -371,15 +378,17 @@ impl Driver for DrbdDriver {
     /// needs, so the three would deadlock until the host reboots.
     fn could_write_alone(&self) -> Result<bool, DeviceError> {
         let known_minor = *self.known_minor.lock();
-        Ok(match (loaded_version()?, known_minor) {
-            (Some(Version::V8), Some(minor)) => system_file::read(Path::new(VERSION_FILE))?
+        Ok(match (loaded_version(self.host)?, known_minor) {
+            (Some(Version::V8), Some(minor)) => self
+                .host
+                .read_file(Path::new(VERSION_FILE))?
                 .is_some_and(|devices| proc_file::could_write_alone(&devices, minor)),
             _ => self.status()?.is_some_and(|status| status.could_write_alone()),
         })
     }
 
     fn prepare_to_write_alone(&self) -> Result<bool, DeviceError> {
-        let _teardown = self.teardown.lock();
+        let _teardown = self.host.lock(&self.teardown);
         let status = self.status()?.filter(|it| it.is_suspended && it.could_write_alone());
         let Some(status) = status else { return Ok(false) };
         if status.connection != Connection::StandAlone {
@@ -390,12 +399,12 @@ impl Driver for DrbdDriver {
     }
 
     fn write_alone(&self) -> Result<(), DeviceError> {
-        let _teardown = self.teardown.lock();
+        let _teardown = self.host.lock(&self.teardown);
         let status = self.status()?.filter(|it| it.is_suspended && it.could_write_alone());
         let is_kept_apart = std::mem::take(&mut self.history.lock().is_kept_apart);
         match status {
             Some(status) if is_kept_apart && status.connection == Connection::StandAlone => {
-                drbdsetup(&["resume-io", &self.minor(&status)?])?.run().map(drop)
+                self.drbdsetup(&["resume-io", &self.minor(&status)?]).map(drop)
             }
             _ => Ok(()),
         }

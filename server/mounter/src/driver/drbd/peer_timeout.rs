@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use holdfast_device::DeviceError;
 
+use super::DrbdDriver;
 use super::configuration::Configuration;
 use super::status::Connection;
-use super::{DrbdDriver, drbdadm, drbdsetup};
-use crate::host;
 
 /// In tenths of a second, the unit of `timeout`.
 const PEER_WRITE_LIMIT: u32 = 50;
@@ -33,19 +32,19 @@ impl DrbdDriver {
     pub(super) fn limit_peer_timeout(&self) -> Result<(), DeviceError> {
         {
             let mut checked_at = self.peer_timeout_checked_at.lock();
-            if checked_at.is_some_and(|at| host::now() - at < CHECK_INTERVAL) {
+            if checked_at.is_some_and(|at| self.host.now() - at < CHECK_INTERVAL) {
                 return Ok(());
             }
-            *checked_at = Some(host::now());
+            *checked_at = Some(self.host.now());
         }
         // DRBD 8.4 has no network settings while it stands alone.
         if self.status()?.is_none_or(|status| status.connection == Connection::StandAlone) {
             return Ok(());
         }
         let resource = self.resource.as_str();
-        let running = Configuration::parse(&drbdsetup(&["show", resource])?.run()?, resource);
+        let running = Configuration::parse(&self.drbdsetup(&["show", resource])?, resource);
         let Some(ko_count) = running.as_ref().and_then(lowered_ko_count) else { return Ok(()) };
-        drbdadm(&["net-options", &format!("--ko-count={ko_count}"), resource])?;
+        self.drbdadm(&["net-options", &format!("--ko-count={ko_count}"), resource])?;
         tracing::debug!(resource, ko_count, "shortened the wait for the peer's disk");
         Ok(())
     }

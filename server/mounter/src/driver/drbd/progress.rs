@@ -5,8 +5,7 @@ use std::path::Path;
 use holdfast_device::DeviceError;
 
 use super::status::Status;
-use super::{DrbdDriver, VERSION_FILE, Version, drbdsetup, loaded_version, proc_file};
-use crate::host::system_file;
+use super::{DrbdDriver, VERSION_FILE, Version, loaded_version, proc_file};
 
 /// Each new text of an obstacle costs an entry in the log.
 const STEP_PERCENT: u8 = 5;
@@ -14,12 +13,14 @@ const STEP_PERCENT: u8 = 5;
 impl DrbdDriver {
     /// In percent, rounded down to a step. `None` until the blocks are being copied.
     pub(super) fn progress(&self, status: &Status) -> Result<Option<u8>, DeviceError> {
-        Ok(match (loaded_version()?, status.minor) {
-            (Some(Version::V8), Some(minor)) => system_file::read(Path::new(VERSION_FILE))?
+        Ok(match (loaded_version(self.host)?, status.minor) {
+            (Some(Version::V8), Some(minor)) => self
+                .host
+                .read_file(Path::new(VERSION_FILE))?
                 .and_then(|devices| progress_of_minor(&devices, minor)),
             _ => {
                 let arguments = ["events2", "--now", "--statistics", &self.resource];
-                percent_after(&drbdsetup(&arguments)?.run()?, " done:")
+                percent_after(&self.drbdsetup(&arguments)?, " done:")
             }
         })
     }

@@ -16,56 +16,59 @@ use self::nvme::NvmeDisk;
 use self::scsi::ScsiDisk;
 use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
 use crate::FenceTest;
-use crate::host::{block_device, is_root, system_file};
+use crate::host::{Host, block_device};
 
 pub struct ReservationDriver {
+    host: &'static dyn Host,
     path: PathBuf,
 }
 
 impl ReservationDriver {
-    pub fn new(path: &Path) -> ReservationDriver {
-        ReservationDriver { path: path.to_owned() }
+    pub fn new(host: &'static dyn Host, path: &Path) -> ReservationDriver {
+        ReservationDriver { host, path: path.to_owned() }
     }
 
     /// Looks the disk up anew each time, because its name and its paths can change. Sends no command.
     fn find_disk(&self) -> Result<Box<dyn Disk>, DeviceError> {
         let refusal = |problem: &str| DeviceError(format!("{} {problem}.", self.path.display()));
-        let number = block_device::number(&self.path).ok_or_else(|| {
+        let number = self.host.device_number(&self.path).ok_or_else(|| {
             refusal("does not exist, or is not a block device. Connect this host to the storage, or correct the path")
         })?;
         let sysfs = block_device::sysfs_directory(number);
-        let name = block_device::kernel_name(number)?;
-        if system_file::exists(&sysfs.join("partition")) {
+        let name = self.host.kernel_name(number)?;
+        if self.host.exists(&sysfs.join("partition")) {
             return Err(refusal(
                 "is a partition, but a reservation covers a whole disk. Use the whole disk",
             ));
         }
-        if let Some(upper) = block_device::upper_devices(number)?.first() {
+        if let Some(upper) = self.host.upper_devices(number)?.first() {
             return Err(refusal(&format!(
                 "is part of /dev/{upper}. If that is a multipath device, configure its name in /dev/mapper. Otherwise \
                  remove it"
             )));
         }
         if name.starts_with("nvme") {
-            return Ok(Box::new(NvmeDisk::new(&self.path)));
+            return Ok(Box::new(NvmeDisk::new(self.host, &self.path)));
         }
-        if system_file::exists(&sysfs.join("device/scsi_disk")) {
-            return Ok(Box::new(ScsiDisk::single_path(name)));
+        if self.host.exists(&sysfs.join("device/scsi_disk")) {
+            return Ok(Box::new(ScsiDisk::single_path(self.host, name)));
         }
-        if !system_file::read(&sysfs.join("dm/uuid"))?
+        if !self
+            .host
+            .read_file(&sysfs.join("dm/uuid"))?
             .is_some_and(|uuid| uuid.starts_with("mpath-"))
         {
             return Err(refusal(
                 "has no persistent reservations. Use a whole SCSI disk, a multipath device or an NVMe namespace",
             ));
         }
-        let paths = block_device::lower_devices(number)?;
+        let paths = self.host.lower_devices(number)?;
         if paths.iter().any(|path| path.starts_with("nvme")) {
             return Err(refusal(
                 "is dm-multipath over NVMe. Use the kernel's native NVMe multipathing",
             ));
         }
-        let disk = ScsiDisk::multipath(paths)
+        let disk = ScsiDisk::multipath(self.host, paths)
             .ok_or_else(|| refusal("has no paths. Connect this host to the storage"))?;
         Ok(Box::new(disk))
     }
@@ -163,19 +166,24 @@ impl Driver for ReservationDriver {
             device: Some(self.path.clone()),
             hold,
             obstacle,
-            size_bytes: block_device::size_bytes(&self.path),
+            size_bytes: self.host.size_bytes(&self.path),
             ..Observation::default()
         })
     }
 
     fn own_disk(&self) -> Option<PathBuf> {
-        block_device::number(&self.path).map(|_| self.path.clone())
+        self.host.device_number(&self.path).map(|_| self.path.clone())
+    }
+
+    fn probe(&self, disk: &Path) -> Result<(), DeviceError> {
+        self.host.probe(disk)
     }
 
     fn survey(&self) -> Survey {
-        let problem = if is_root() { self.read_usable().err() } else { self.find_disk().err() };
+        let problem =
+            if self.host.is_root() { self.read_usable().err() } else { self.find_disk().err() };
         Survey {
-            is_readable: is_root() && problem.is_none(),
+            is_readable: self.host.is_root() && problem.is_none(),
             problems: problem.into_iter().map(|error| error.0).collect(),
             device: Some(self.path.clone()),
             risks: Vec::new(),
@@ -185,7 +193,7 @@ impl Driver for ReservationDriver {
     fn acquire(&self, grant: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError> {
         let disk = self.find_disk()?;
         // Dirty blocks of an earlier mount must meet the fence now, instead of being written under the new key.
-        block_device::drop_cache(&self.path)?;
+        self.host.drop_cache(&self.path)?;
         context.record_start()?;
         takeover::take(disk.as_ref(), grant)
     }

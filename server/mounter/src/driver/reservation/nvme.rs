@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{CommandError, Disk, DiskState, Reservation, ReservationType};
 use super::key::Key;
-use crate::host::{block_device, ioctl};
+use crate::host::Host;
 
 const FLUSH: u8 = 0x00;
 const RESERVATION_REGISTER: u8 = 0x0d;
@@ -46,16 +46,20 @@ const EXTENDED_REPORT: ReportFormat = ReportFormat { selector: 1, entry_bytes: 6
 const SHORT_REPORT: ReportFormat = ReportFormat { selector: 0, entry_bytes: 24, key_offset: 16 };
 
 pub struct NvmeDisk {
+    host: &'static dyn Host,
     path: PathBuf,
 }
 
 impl NvmeDisk {
-    pub fn new(path: &Path) -> NvmeDisk {
-        NvmeDisk { path: path.to_owned() }
+    pub fn new(host: &'static dyn Host, path: &Path) -> NvmeDisk {
+        NvmeDisk { host, path: path.to_owned() }
     }
 
     fn execute(&self, opcode: u8, dwords: [u32; 2], data: &mut [u8]) -> Result<(), CommandError> {
-        let status = ioctl::nvme_command(&block_device::open(&self.path)?, opcode, dwords, data)
+        let status = self
+            .host
+            .open_device(&self.path)?
+            .nvme_command(opcode, dwords, data)
             .map_err(|error| CommandError::Failed(error.to_string()))?;
         outcome_of(status)
     }

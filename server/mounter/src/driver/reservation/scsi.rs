@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{CommandError, Disk, DiskState, Reservation, ReservationType};
 use super::key::Key;
-use crate::host::block_device::{self, OpenDevice};
-use crate::host::ioctl::{self, ScsiCompletion, Transfer};
-use crate::host::system_file;
+use crate::host::{Host, OpenDevice, ScsiCompletion, Transfer};
 
 const WRITE_10: u8 = 0x2a;
 const MODE_SELECT_10: u8 = 0x55;
@@ -49,40 +47,45 @@ const RESPONSE_BYTES: u16 = 4096;
 const ATTEMPTS_MAX: usize = 10;
 
 pub struct ScsiDisk {
+    host: &'static dyn Host,
     /// The kernel's names of the paths, such as `sda`. Never empty.
     paths: Vec<String>,
     kind: ReservationType,
 }
 
 impl ScsiDisk {
-    pub fn single_path(name: String) -> ScsiDisk {
-        ScsiDisk { paths: vec![name], kind: ReservationType::WriteExclusive }
+    pub fn single_path(host: &'static dyn Host, name: String) -> ScsiDisk {
+        ScsiDisk { host, paths: vec![name], kind: ReservationType::WriteExclusive }
     }
 
     /// Returns `None` without paths. A command to a path that is down could wait for minutes, so such paths are used only
     /// if there are no others.
-    pub fn multipath(mut paths: Vec<String>) -> Option<ScsiDisk> {
+    pub fn multipath(host: &'static dyn Host, mut paths: Vec<String>) -> Option<ScsiDisk> {
         let is_running = |name: &String| {
-            let state = system_file::read(Path::new(&format!("/sys/block/{name}/device/state")));
+            let state = host.read_file(Path::new(&format!("/sys/block/{name}/device/state")));
             state.is_ok_and(|state| state.as_deref() == Some("running\n"))
         };
         if paths.iter().any(is_running) {
             paths.retain(is_running);
         }
-        (!paths.is_empty()).then_some(ScsiDisk { paths, kind: ReservationType::RegistrantsOnly })
+        (!paths.is_empty()).then_some(ScsiDisk {
+            host,
+            paths,
+            kind: ReservationType::RegistrantsOnly,
+        })
     }
 
     fn outcomes<T>(
         &self,
-        command: impl Fn(&OpenDevice) -> Result<T, CommandError>,
+        command: impl Fn(&dyn OpenDevice) -> Result<T, CommandError>,
     ) -> impl Iterator<Item = Result<T, CommandError>> {
-        self.paths.iter().map(move |name| command(&block_device::open(&device_node(name))?))
+        self.paths.iter().map(move |name| command(&*self.host.open_device(&device_node(name))?))
     }
 
     /// Returns the outcome of the first path that reaches the disk.
     fn on_any_path<T>(
         &self,
-        command: impl Fn(&OpenDevice) -> Result<T, CommandError>,
+        command: impl Fn(&dyn OpenDevice) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let mut last = Err(CommandError::Failed("the disk has no path".to_owned()));
         for outcome in self.outcomes(command) {
@@ -96,7 +99,7 @@ impl ScsiDisk {
 
     fn on_all_paths(
         &self,
-        command: impl Fn(&OpenDevice) -> Result<(), CommandError>,
+        command: impl Fn(&dyn OpenDevice) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         combine(self.outcomes(command).collect())
     }
@@ -204,18 +207,18 @@ impl Disk for ScsiDisk {
     }
 }
 
-fn write_no_blocks(path: &OpenDevice) -> Result<(), CommandError> {
+fn write_no_blocks(path: &dyn OpenDevice) -> Result<(), CommandError> {
     execute(path, &[WRITE_10, 0, 0, 0, 0, 0, 0, 0, 0, 0], Transfer::None)
 }
 
-fn select_no_mode_pages(path: &OpenDevice) -> Result<(), CommandError> {
+fn select_no_mode_pages(path: &dyn OpenDevice) -> Result<(), CommandError> {
     let header = [0; 8];
     let command = [MODE_SELECT_10, PAGE_FORMAT, 0, 0, 0, 0, 0, 0, header.len() as u8, 0];
     execute(path, &command, Transfer::ToDevice(&header))
 }
 
 /// Asks for persistence even when it removes a key, because the flag of the last such command applies to all keys.
-fn change_key(path: &OpenDevice, action: u8, old: Key, new: Key) -> Result<(), CommandError> {
+fn change_key(path: &dyn OpenDevice, action: u8, old: Key, new: Key) -> Result<(), CommandError> {
     let send = |flags| reserve_out(path, action, 0, parameters(old, new, flags));
     match send(PERSIST_THROUGH_POWER_LOSS) {
         Err(CommandError::Unsupported) => send(0),
@@ -232,7 +235,7 @@ fn parameters(key: Key, action_key: Key, flags: u8) -> [u8; 24] {
 }
 
 fn reserve_out(
-    path: &OpenDevice,
+    path: &dyn OpenDevice,
     action: u8,
     type_code: u8,
     parameters: [u8; 24],
@@ -242,7 +245,7 @@ fn reserve_out(
     execute(path, &command, Transfer::ToDevice(&parameters))
 }
 
-fn reserve_in(path: &OpenDevice, action: u8) -> Result<Vec<u8>, CommandError> {
+fn reserve_in(path: &dyn OpenDevice, action: u8) -> Result<Vec<u8>, CommandError> {
     let [high, low] = RESPONSE_BYTES.to_be_bytes();
     let mut response = vec![0; RESPONSE_BYTES.into()];
     let command = [PERSISTENT_RESERVE_IN, action, 0, 0, 0, 0, 0, high, low, 0];
@@ -251,12 +254,13 @@ fn reserve_in(path: &OpenDevice, action: u8) -> Result<Vec<u8>, CommandError> {
 }
 
 fn execute(
-    path: &OpenDevice,
+    path: &dyn OpenDevice,
     command: &[u8; 10],
     mut transfer: Transfer,
 ) -> Result<(), CommandError> {
     for _ in 0..ATTEMPTS_MAX {
-        let completion = ioctl::scsi_command(path, command, &mut transfer)
+        let completion = path
+            .scsi_command(command, &mut transfer)
             .map_err(|error| CommandError::Failed(error.to_string()))?;
         if let Some(outcome) = final_outcome(&completion) {
             return outcome;

@@ -250,6 +250,7 @@ fn a_renewal_keeps_access_but_never_regains_it() {
 fn a_fence_that_does_not_outlast_the_storage_is_not_proven() {
     let target = RefCell::default();
     let session = Session::new(&target, 1, ReservationType::WriteExclusive);
-    let verdict = ReservationDriver::new("/dev/a".as_ref()).verdict(&session, String::new());
+    let verdict = ReservationDriver::new(&crate::host::LocalHost, "/dev/a".as_ref())
+        .verdict(&session, String::new());
     assert!(matches!(verdict, Ok(FenceTest::Volatile(_))), "{verdict:?}");
 }

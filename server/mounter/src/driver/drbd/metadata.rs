@@ -5,7 +5,8 @@ use std::path::Path;
 
 use holdfast_device::DeviceError;
 
-use super::block_device::{self, BLOCK_BYTES};
+use crate::host::Host;
+use crate::host::block_device::BLOCK_BYTES;
 
 const MAGIC_OFFSET: usize = 60;
 /// The first bytes of the magic number, which all versions share.
@@ -14,10 +15,10 @@ const MAGIC_PREFIX: [u8; 3] = [0x83, 0x74, 0x02];
 const SLOT_BYTES: u64 = 128 << 20;
 
 /// `index` is what `drbdadm sh-md-idx` prints: `internal`, `flexible` or a number.
-pub fn exists(disk: &Path, index: &str) -> Result<bool, DeviceError> {
-    let size = block_device::size_bytes(disk).unwrap_or_default();
+pub fn exists(host: &dyn Host, disk: &Path, index: &str) -> Result<bool, DeviceError> {
+    let size = host.size_bytes(disk).unwrap_or_default();
     let Some(offset) = superblock_offset(index, size) else { return Ok(false) };
-    Ok(block_device::read_block(disk, offset)?[MAGIC_OFFSET..].starts_with(&MAGIC_PREFIX))
+    Ok(host.read_block(disk, offset)?[MAGIC_OFFSET..].starts_with(&MAGIC_PREFIX))
 }
 
 fn superblock_offset(index: &str, disk_bytes: u64) -> Option<u64> {

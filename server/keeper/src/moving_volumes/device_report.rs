@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{DeviceReport, VolumeStep};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::shared_ticks;
 use holdfast_cluster::state::limits;
 use holdfast_device::{CopyState, DeviceError, DeviceStatus, MountState};
 use holdfast_host::config::StorageTimers;
-use tokio::time::sleep;
 use tracing::warn;
 
 use super::{POLL_INTERVAL, VolumeKeeper, decisions};
+use crate::ports::Node;
 
 /// How long this host takes no grant after an attach has failed. Each further failure doubles it.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
@@ -107,10 +106,10 @@ impl DeviceObservations {
     }
 }
 
-impl VolumeKeeper {
+impl<N: Node> VolumeKeeper<N> {
     pub(super) async fn report_changes(&self) {
         loop {
-            shared_ticks::sleep(POLL_INTERVAL).await;
+            self.node.sleep_until_poll(POLL_INTERVAL).await;
             let Some(report) =
                 self.current_report().filter(|it| Some(it) != self.recorded_report().as_ref())
             else {
@@ -130,7 +129,7 @@ impl VolumeKeeper {
                         ?outcome,
                         "the cluster refuses the device. Stop the nodes that have this volume without [volume.device]"
                     );
-                    sleep(BACKOFF_MIN).await;
+                    self.node.sleep(BACKOFF_MIN).await;
                 }
             }
         }
@@ -138,8 +137,8 @@ impl VolumeKeeper {
 
     /// This incarnation's report in the log.
     pub(super) fn recorded_report(&self) -> Option<DeviceReport> {
-        let own = self.node.cluster.incarnation();
-        let state = self.node.cluster.state();
+        let own = self.node.incarnation();
+        let state = self.node.state();
         let host = state.moving_volume(self.ports.id)?.host(own.node)?;
         (host.incarnation == own).then(|| host.report.clone())
     }
@@ -154,8 +153,8 @@ impl VolumeKeeper {
 
     /// `None` until the device has responded, or has failed to.
     fn current_report(&self) -> Option<DeviceReport> {
-        let now = self.node.clock.boot();
-        let timers = self.node.storage_health.timers();
+        let now = self.node.now();
+        let timers = self.node.health().timers();
         let stale_mount =
             self.has_stale_mount().then(|| "its earlier mount is still being removed".to_owned());
         let observations = self.observations.lock();
@@ -168,16 +167,15 @@ impl VolumeKeeper {
         }
         let status = observations.last_status();
         let is_overdue = observations.changing_since.is_some_and(|it| it + timers.stall <= now);
-        let report = DeviceReport {
+        Some(DeviceReport {
             is_replicated: self.ports.is_replicated,
             is_behind: status.is_some_and(|status| status.copies == Some(CopyState::LocalBehind)),
-            is_draining: self.node.service.is_draining(),
+            is_draining: self.node.is_draining(),
             is_confirmed_by_peer: status.is_some_and(|status| status.is_confirmed_by_peer),
             is_stuck: is_overdue && obstacle.is_some(),
             user_id: self.ports.user_id,
             size_bytes: status.and_then(|status| status.size_bytes),
             obstacle,
-        };
-        Some(if self.has_generations() { report } else { report.for_release_0_4() })
+        })
     }
 }

@@ -3,26 +3,27 @@
 use std::time::Duration;
 
 use holdfast_cluster::command::VolumeStep;
+use holdfast_cluster::inconsistency;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{CopyStatus, MovingVolume, OwnerPhase};
-use holdfast_device::{CopyState, DeviceStatus, MountState, OwnershipAnswer};
-use tokio::time::{sleep, timeout};
+use holdfast_device::{CopyPolicy, CopyState, DeviceStatus, MountState, OwnershipAnswer};
 use tracing::{debug, error, info, warn};
 
 use super::{VolumeKeeper, decisions};
+use crate::ports::{Node, wait_at_most};
 
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after the device or the log has refused a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-impl VolumeKeeper {
+impl<N: Node> VolumeKeeper<N> {
     pub(super) async fn inspect_periodically(&self) {
         let mut had_peer = false;
         loop {
             // Read first: the device's state counts only for the epoch and the revision from before the inspection.
             let before = self.record();
-            self.observations.lock().inspecting_since = Some(self.node.clock.boot());
+            self.observations.lock().inspecting_since = Some(self.node.now());
             let status = self.ports.device.inspect().await;
             {
                 let mut observations = self.observations.lock();
@@ -41,30 +42,30 @@ impl VolumeKeeper {
                 }
             }
             // The next inspection is due either way.
-            let _ = timeout(INSPECTION_INTERVAL, self.inspection_requested.notified()).await;
+            wait_at_most(&*self.node, INSPECTION_INTERVAL, self.inspection_requested.notified())
+                .await;
         }
     }
 
     /// An idle owner would notice in no other way that it has lost the device.
     fn check_own_mount(&self, before: &MovingVolume, mount: MountState) {
-        let was_serving =
-            before.phase_of(self.node.cluster.incarnation()) == Some(OwnerPhase::Serving);
+        let was_serving = before.phase_of(self.node.incarnation()) == Some(OwnerPhase::Serving);
         let is_serving = self
             .own_grant()
             .is_some_and(|(epoch, owner)| epoch == before.epoch && owner.is_server());
         if was_serving && is_serving && mount != (MountState::Mounted { epoch: before.epoch }) {
             let reason = "its mount has lost the device, or its file system has shut down";
             error!(volume = before.id.0, "this node gives up a volume: {reason}");
-            self.node.storage_health.record_missing(before.id, reason.to_owned());
+            self.node.health().record_missing(before.id, reason.to_owned());
         }
     }
 
     /// A file system notices the loss of its disk only when it writes. Until then, clients would get errors for their reads.
     fn probe_if_standby_is_better(&self, before: &MovingVolume, status: &DeviceStatus) {
-        let is_server = before.server() == Some(self.node.cluster.incarnation().node);
-        let has_standby = || self.node.cluster.state().standbys(before).next().is_some();
+        let is_server = before.server() == Some(self.node.incarnation().node);
+        let has_standby = || self.node.state().standbys(before).next().is_some();
         if is_server && status.obstacle.is_some() && has_standby() {
-            self.node.storage_health.request_probe();
+            self.node.health().request_probe();
         }
     }
 
@@ -75,7 +76,7 @@ impl VolumeKeeper {
         mount: MountState,
         has_lost_peer: bool,
     ) {
-        let own_id = self.node.cluster.incarnation().node;
+        let own_id = self.node.incarnation().node;
         let Some(step) = decisions::step_for_copies(before, own_id, copies, mount, has_lost_peer)
         else {
             return;
@@ -87,7 +88,7 @@ impl VolumeKeeper {
     }
 
     async fn reconnect_if_needed(&self, copies: CopyState, mount: MountState) {
-        let own_id = self.node.cluster.incarnation().node;
+        let own_id = self.node.incarnation().node;
         let is_settled = || match self.own_grant() {
             Some((_, owner)) => owner.phase == OwnerPhase::Serving,
             None => mount == MountState::Detached,
@@ -98,11 +99,17 @@ impl VolumeKeeper {
             return;
         }
         // Data is discarded only by the word of the current log.
-        if self.node.cluster.read_index().await.is_err() || !is_settled() {
+        if !self.node.catch_up().await || !is_settled() {
             return;
         }
         let Some(volume) = self.record() else { return };
         let policy = decisions::copy_policy(&volume, own_id, copies);
+        let destroys_copy = matches!(policy, CopyPolicy::Discard | CopyPolicy::Overwrite);
+        let is_copy_needed = volume.server().is_none_or(|server| server == own_id)
+            || volume.current_copies().any(|node| node == own_id);
+        if destroys_copy && is_copy_needed {
+            return inconsistency::report("a copy that may be the best one is to be destroyed");
+        }
         if let Err(error) = self.ports.device.reconnect(policy).await {
             warn!(volume = self.ports.id.0, %error, "cannot connect the device to its peer");
         }
@@ -110,15 +117,15 @@ impl VolumeKeeper {
 
     /// Needs neither the log nor the storage, so that the device keeps its mount while those are away.
     pub(super) async fn send_heartbeats(&self) {
-        while !self.node.cluster.node_lease().is_fenced() {
-            self.observations.lock().heartbeat_since = Some(self.node.clock.boot());
+        while !self.node.is_fenced() {
+            self.observations.lock().heartbeat_since = Some(self.node.now());
             let reply = self.ports.device.heartbeat().await;
             self.observations.lock().heartbeat_since = None;
             // An inspection fails for the same reason, and reports it.
             if let Err(error) = reply {
                 debug!(volume = self.ports.id.0, %error, "cannot send a heartbeat to the device");
             }
-            sleep(HEARTBEAT_INTERVAL).await;
+            self.node.sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
@@ -130,7 +137,7 @@ impl VolumeKeeper {
                 // An inspection fails for the same reason, and reports it.
                 Err(error) => {
                     debug!(volume, %error, "cannot wait for queries of the device");
-                    sleep(RETRY_PAUSE).await;
+                    self.node.sleep(RETRY_PAUSE).await;
                     continue;
                 }
             };
@@ -143,7 +150,7 @@ impl VolumeKeeper {
             info!(volume, ?answer, "the device has asked whether this host may use it alone");
             if let Err(error) = self.ports.device.answer(query, answer).await {
                 warn!(volume, %error, "cannot answer the device: trying again");
-                sleep(RETRY_PAUSE).await;
+                self.node.sleep(RETRY_PAUSE).await;
             }
         }
     }

@@ -11,16 +11,14 @@ use std::time::Duration;
 
 use futures::future::{join_all, join3};
 use holdfast_cluster::command::{ClusterCommand, Command, NodeIncarnation, VolumeTrouble};
-use holdfast_cluster::shared_ticks;
+use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
-use holdfast_cluster::{sometimes, version};
 use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::{ProbeDepth, VfsError};
-use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
 
-use crate::volume::Volume;
-use crate::{Node, storage_health};
+use crate::ports::{Node, wait_at_most};
+use crate::storage_health;
 
 /// Pause between two probes of a volume.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,61 +28,58 @@ const PROBE_PAUSE_MIN: Duration = Duration::from_millis(50);
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs as long as the process.
-pub async fn run(node: Arc<Node>) {
-    let volumes = node.storage_health.volumes();
-    let probes = join_all(volumes.into_iter().map(|id| probe_periodically(&node, id)));
+pub async fn run(node: Arc<impl Node>) {
+    let node = &*node;
+    let volumes = node.health().volumes();
+    let probes = join_all(volumes.into_iter().map(|id| probe_periodically(node, id)));
     let reviews = async {
         let mut comparison = HealthComparison::default();
         loop {
-            shared_ticks::sleep(REVIEW_INTERVAL).await;
-            comparison.review(&node);
+            node.sleep_until_poll(REVIEW_INTERVAL).await;
+            comparison.review(node);
         }
     };
     let reports = async {
         loop {
-            shared_ticks::sleep(REVIEW_INTERVAL).await;
-            report(&node).await;
+            node.sleep_until_poll(REVIEW_INTERVAL).await;
+            report(node).await;
         }
     };
     join3(probes, reviews, reports).await;
 }
 
 /// Probes a volume until its mount is dead, or this incarnation has ended.
-async fn probe_periodically(node: &Node, id: VolumeId) {
+async fn probe_periodically(node: &impl Node, id: VolumeId) {
     let mut depth = ProbeDepth::Write;
-    while node.gate.wait_for_node_lease().await.is_ok() && !node.storage_health.is_missing(id) {
-        let succeeded = match node.volume(id) {
-            Some(volume) => probe(node, &volume, depth).await,
-            // Another host has the moving volume. A failed probe of this host's last mount does not concern its next one.
-            None => {
-                node.storage_health.record_probe_succeeded(id, node.clock.boot());
-                true
-            }
-        };
-        tokio::time::sleep(PROBE_PAUSE_MIN).await;
+    while node.wait_for_lease().await && !node.health().is_missing(id) {
+        let succeeded = probe(node, id, depth).await;
+        node.sleep(PROBE_PAUSE_MIN).await;
         let is_requested =
-            timeout(PROBE_INTERVAL, node.storage_health.probe_requested()).await.is_ok();
+            wait_at_most(node, PROBE_INTERVAL, node.health().probe_requested()).await;
         let is_in_doubt = !succeeded
             || is_requested
             || storage_health::has_operation_older_than(node, storage_health::SLOW_THRESHOLD)
-            || node.cluster.state().nodes().any(|(_, it)| !it.has_ended() && it.has_outage_of(id));
+            || node.state().nodes().any(|(_, it)| !it.has_ended() && it.has_outage_of(id));
         depth = if is_in_doubt { ProbeDepth::Write } else { ProbeDepth::Read };
     }
 }
 
 /// Probes a volume once, and records the result. True if the probe has succeeded.
-pub async fn probe(node: &Node, volume: &Volume, depth: ProbeDepth) -> bool {
-    let id = volume.id();
-    node.storage_health.record_probe_started(id, node.clock.boot());
-    let result = volume.probe(node.issuer(), depth).await;
+pub async fn probe(node: &impl Node, id: VolumeId, depth: ProbeDepth) -> bool {
+    let Some(volume) = node.volume(id) else {
+        // Another host has the moving volume. A failed probe of this host's last mount does not concern its next one.
+        node.health().record_probe_succeeded(id, node.now());
+        return true;
+    };
+    node.health().record_probe_started(id, node.now());
+    let result = node.probe(&volume, depth).await;
     match &result {
-        Ok(()) => node.storage_health.record_probe_succeeded(id, node.clock.boot()),
-        Err(VfsError::Unavailable) => {}
-        Err(VfsError::Fenced) => node.mark_fenced_by_storage(),
+        Ok(()) => node.health().record_probe_succeeded(id, node.now()),
+        Err(VfsError::Unavailable | VfsError::Fenced) => {}
         Err(error) => {
             sometimes!("mount_is_found_dead");
             error!(volume = id.0, %error, "the mount of a volume is dead: mount it again");
-            node.storage_health.record_missing(id, error.to_string());
+            node.health().record_missing(id, error.to_string());
         }
     }
     result.is_ok()
@@ -92,17 +87,16 @@ pub async fn probe(node: &Node, volume: &Volume, depth: ProbeDepth) -> bool {
 
 /// Submits this node's volume troubles if they differ from those in the log. A report whose outcome
 /// is unknown is corrected by a later one.
-pub async fn report(node: &Node) {
-    let troubles = node.storage_health.troubles(node.clock.boot());
-    let incarnation = node.cluster.incarnation();
-    let state = node.cluster.state();
-    let needs_report = state.version() >= version::VOLUME_HEALTH
-        && state.is_active(incarnation)
+pub async fn report(node: &impl Node) {
+    let troubles = node.health().troubles(node.now());
+    let incarnation = node.incarnation();
+    let state = node.state();
+    let needs_report = state.is_active(incarnation)
         && state.node(incarnation.node).is_some_and(|record| record.volume_troubles != troubles);
     drop(state);
     if needs_report {
         let outcome =
-            node.cluster.submit(Command::Cluster(ClusterCommand::ReportVolumes { troubles })).await;
+            node.submit_once(Command::Cluster(ClusterCommand::ReportVolumes { troubles })).await;
         debug!(?outcome, "reported the health of this node's volumes");
     }
 }
@@ -123,21 +117,21 @@ impl HealthComparison {
     /// Disconnects clients of unserved volumes, and compares this node's health with that of the
     /// others. Marks this node as replaceable if another one has been healthier for
     /// `timers.failover`. Reports a less healthy node that blocks this one, so that it is fenced.
-    pub fn review(&mut self, node: &Node) {
-        let now = node.clock.boot();
-        let timers = node.storage_health.timers();
-        let troubles = node.storage_health.troubles(now);
+    pub fn review(&mut self, node: &impl Node) {
+        let now = node.now();
+        let timers = node.health().timers();
+        let troubles = node.health().troubles(now);
         self.log_changes(&troubles);
         disconnect_clients_of_unserved_volumes(node, &troubles);
 
-        let has_lease = node.cluster.node_lease().is_valid_at(now);
+        let has_lease = node.has_lease_at(now);
         let has_outage = troubles.iter().any(VolumeTrouble::is_outage);
-        if !has_lease && has_outage && node.storage_health.rejects_clients() {
+        if !has_lease && has_outage && node.health().rejects_clients() {
             // The node may be about to be fenced, and must not take its clients back meanwhile.
             return;
         }
-        let state = node.cluster.state();
-        let own_id = node.cluster.incarnation().node;
+        let state = node.state();
+        let own_id = node.incarnation().node;
         // Without its lease this node's replica may be out of date.
         let own = state.node(own_id).filter(|_| has_lease);
         // Other nodes probe by writing only while the log shows this node's outage.
@@ -151,7 +145,7 @@ impl HealthComparison {
         };
         // If every node has lost a mount, none can replace another, and none would get a new one. The order of the ids keeps
         // two nodes from leaving a volume to each other.
-        let would_remount = node.storage_health.would_restart_remount();
+        let would_remount = node.health().would_restart_remount();
         update_start_times(
             &mut self.healthier_since,
             peers_matching(&|own, id, other| {
@@ -170,7 +164,7 @@ impl HealthComparison {
 
         let replaceable =
             self.healthier_since.values().any(|since| *since + timers.failover <= now);
-        if node.storage_health.set_replaceable(replaceable) && replaceable {
+        if node.health().set_replaceable(replaceable) && replaceable {
             sometimes!("node_without_storage_gives_its_clients_up");
             warn!("another node reaches the storage: this one gives its clients up");
         }
@@ -186,7 +180,7 @@ impl HealthComparison {
                 *since + timers.failover <= now && serves_stalled_volume(&state, *incarnation);
             if blocks_this_node || blocks_move {
                 warn!(peer = %incarnation.node, "a node without storage holds this one up: reporting it");
-                node.cluster.report_stuck(*incarnation);
+                node.report_stuck(*incarnation);
                 *since += timers.peer_silence;
             }
         }
@@ -265,8 +259,8 @@ fn has_blocked_storage_steps(state: &ClusterState, incarnation: NodeIncarnation)
 
 /// Closes the connections of sessions that use a dead or withheld volume, so that their clients
 /// reclaim their opens on another node.
-fn disconnect_clients_of_unserved_volumes(node: &Node, troubles: &[VolumeTrouble]) {
-    for trouble in troubles.iter().filter(|trouble| !node.storage_health.serves(trouble.volume)) {
+fn disconnect_clients_of_unserved_volumes(node: &impl Node, troubles: &[VolumeTrouble]) {
+    for trouble in troubles.iter().filter(|trouble| !node.health().serves(trouble.volume)) {
         node.disconnect_clients_of(
             trouble.volume,
             "this node cannot serve a volume that the client uses",

@@ -6,24 +6,20 @@
 use std::time::Duration;
 
 use holdfast_cluster::command::{GenerationChange, VolumeStep};
+use holdfast_cluster::inconsistency;
 use holdfast_cluster::state::MovingVolume;
-use holdfast_cluster::{shared_ticks, version};
 use holdfast_device::{DeviceError, GenerationStamp, StampError};
-use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{POLL_INTERVAL, VolumeKeeper, decisions};
+use crate::ports::Node;
 
 /// Pause after a stamp could not be written.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often a full volume without a generation is tried again.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(30);
 
-impl VolumeKeeper {
-    pub(super) fn has_generations(&self) -> bool {
-        self.node.cluster.state().version() >= version::VOLUME_GENERATIONS
-    }
-
+impl<N: Node> VolumeKeeper<N> {
     /// True if the mount has every acknowledged write, as far as the generation shows.
     pub(super) async fn has_current_generation(&self) -> Result<bool, DeviceError> {
         let Some(generation) = self.record().and_then(|volume| volume.generation) else {
@@ -39,7 +35,12 @@ impl VolumeKeeper {
         volume: &MovingVolume,
     ) -> Result<GenerationChange, DeviceError> {
         let previous = volume.generation;
-        let stamp = GenerationStamp { current: self.node.random.next_u64(), previous };
+        let stamp = GenerationStamp { current: self.node.random_number(), previous };
+        // A copy that has fallen behind would still have the new generation.
+        if Some(stamp.current) == previous {
+            inconsistency::report("a new generation equals the one before it");
+            return Err(DeviceError("The source of random numbers repeats itself.".to_owned()));
+        }
         let next = match self.ports.opener.write_stamp(stamp).await {
             Ok(()) => Some(stamp.current),
             Err(StampError::NoSpace) => {
@@ -57,19 +58,17 @@ impl VolumeKeeper {
     /// Must be called before a device may write without its peer, and before a mount is served.
     pub(super) fn update_response_hold(&self) {
         let must_hold =
-            || self.served_record().is_some_and(|it| decisions::must_hold_responses(&it));
-        self.node.gate.response_hold.update(self.ports.id, must_hold);
+            || self.served_record().is_some_and(|volume| decisions::must_hold_responses(&volume));
+        self.node.response_hold().update(self.ports.id, must_hold);
     }
 
     /// Gives the served volume a new generation whenever a copy has fallen behind, and its first one after an update.
     pub(super) async fn advance_generations(&self) {
         loop {
-            shared_ticks::sleep(POLL_INTERVAL).await;
+            self.node.sleep_until_poll(POLL_INTERVAL).await;
             self.update_response_hold();
-            if self.has_generations()
-                && let Some(pause) = self.advance_generation_if_due().await
-            {
-                sleep(pause).await;
+            if let Some(pause) = self.advance_generation_if_due().await {
+                self.node.sleep(pause).await;
             }
         }
     }
@@ -77,8 +76,9 @@ impl VolumeKeeper {
     /// Returns how long to wait before another attempt, if this one has failed.
     async fn advance_generation_if_due(&self) -> Option<Duration> {
         let _turn = self.stamp_turn.lock().await;
-        let volume =
-            self.served_record().filter(|it| it.is_generation_due || it.generation.is_none())?;
+        let volume = self
+            .served_record()
+            .filter(|volume| volume.is_generation_due || volume.generation.is_none())?;
         let generation = match self.write_generation(&volume).await {
             Ok(generation) => generation,
             Err(error) => {
@@ -99,8 +99,8 @@ impl VolumeKeeper {
 
     /// The log's record, if this incarnation serves the volume.
     fn served_record(&self) -> Option<MovingVolume> {
-        let state = self.node.cluster.state();
-        let is_server = state.volume_server(self.ports.id) == Some(self.node.cluster.incarnation());
+        let state = self.node.state();
+        let is_server = state.volume_server(self.ports.id) == Some(self.node.incarnation());
         state.moving_volume(self.ports.id).filter(|_| is_server).cloned()
     }
 }

@@ -1,20 +1,19 @@
 //! Carries out the phases of a grant: attaches the volume, hands it over, and removes a mount whose grant is lost.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_cluster::command::{GenerationChange, VolumeStep};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{OwnerPhase, VolumeOwner, limits};
-use holdfast_cluster::{shared_ticks, sometimes};
+use holdfast_cluster::{inconsistency, sometimes};
 use holdfast_device::{
     AttachError, CopyState, DetachMode, DeviceError, GrantingCluster, MountState, VolumeGrant,
 };
-use holdfast_proto::types::FileKey;
-use tokio::time::{Instant, sleep};
-use tracing::{debug, error, info, warn};
+use tracing::{error, info, warn};
 
-use super::{POLL_INTERVAL, VolumeKeeper, poll_until};
-use crate::volume::Volume;
+use super::{POLL_INTERVAL, VolumeKeeper};
+use crate::ports::{Node, wait_at_most};
 
 /// Pause between two checks while clients wait for a move.
 const HAND_OVER_INTERVAL: Duration = Duration::from_millis(5);
@@ -41,29 +40,58 @@ impl<E: Into<AttachError>> From<E> for TakeError {
     }
 }
 
-impl VolumeKeeper {
+impl<N: Node> VolumeKeeper<N> {
     pub(super) async fn follow_grants(&self) {
-        while !self.node.cluster.node_lease().is_fenced() {
+        let mut last_epoch = 0;
+        while !self.node.is_fenced() {
             let before = self.own_grant();
             match before {
                 None => self.remove_stale_mount().await,
-                Some((epoch, owner)) => match owner.phase {
-                    OwnerPhase::Attaching | OwnerPhase::Resuming => {
-                        self.while_changing(self.take(epoch, owner)).await;
-                    }
-                    OwnerPhase::Serving => {}
-                    OwnerPhase::Draining => self.drain(epoch).await,
-                    OwnerPhase::Detaching => self.while_changing(self.give_back(epoch)).await,
-                },
+                // DRBD and commands know no epoch, and would fence the newer owner.
+                Some((epoch, _)) if epoch < last_epoch => {
+                    inconsistency::report("a grant is older than the one before it");
+                }
+                Some((epoch, owner)) => {
+                    last_epoch = epoch;
+                    self.check_use(owner);
+                    self.carry_out_phase(epoch, owner).await;
+                }
             }
             if self.own_grant() == before {
-                shared_ticks::sleep(POLL_INTERVAL).await;
+                self.node.sleep_until_poll(POLL_INTERVAL).await;
             }
         }
     }
 
+    /// The log names a server only after it has opened the volume, and until it has sent its clients away.
+    fn check_use(&self, owner: VolumeOwner) {
+        let id = self.ports.id;
+        let health = self.node.health();
+        if !owner.is_server() && health.serves(id) {
+            inconsistency::report("clients may use a volume that this node does not serve");
+            health.set_attached(id, false);
+        }
+        // An incarnation that has ended during its entry to serve has closed the volume, whatever became of the entry.
+        let is_ending = self.has_ended.load(Ordering::Relaxed) || health.is_missing(id);
+        if owner.is_server() && !is_ending && self.node.volume(id).is_none() {
+            inconsistency::report("the server of a volume does not have it open");
+            health.record_missing(id, "the node has lost its mount".to_owned());
+        }
+    }
+
+    async fn carry_out_phase(&self, epoch: u64, owner: VolumeOwner) {
+        match owner.phase {
+            OwnerPhase::Attaching | OwnerPhase::Resuming => {
+                self.while_changing(self.take(epoch, owner)).await;
+            }
+            OwnerPhase::Serving => {}
+            OwnerPhase::Draining => self.drain(epoch).await,
+            OwnerPhase::Detaching => self.while_changing(self.give_back(epoch)).await,
+        }
+    }
+
     async fn while_changing(&self, change: impl Future<Output = ()>) {
-        self.observations.lock().changing_since = Some(self.node.clock.boot());
+        self.observations.lock().changing_since = Some(self.node.now());
         change.await;
         self.observations.lock().changing_since = None;
         self.inspection_requested.notify_one();
@@ -81,7 +109,7 @@ impl VolumeKeeper {
             "removing the mount of a volume that this node does not own"
         );
         if !self.abandon().await {
-            sleep(RETRY_PAUSE).await;
+            self.node.sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -90,7 +118,7 @@ impl VolumeKeeper {
         let volume = self.ports.id;
         info!(volume = volume.0, epoch, "the volume is granted to this node");
         // Without its lease this node may have lost the grant, and would fence its successor for nothing.
-        if !self.node.cluster.node_lease().wait_until_valid(&*self.node.clock).await {
+        if !self.node.wait_for_lease().await {
             return;
         }
         if owner.phase == OwnerPhase::Resuming && !self.has_usable_mount(epoch).await {
@@ -116,20 +144,20 @@ impl VolumeKeeper {
     /// An attach can wait for I/O that the device has suspended for good. Abandoning the mount makes it fail.
     async fn interrupt_revoked_attach(&self, epoch: u64) -> ! {
         loop {
-            sleep(REVOCATION_CHECK_INTERVAL).await;
+            self.node.sleep(REVOCATION_CHECK_INTERVAL).await;
             if self.own_grant().is_none_or(|(granted, _)| granted != epoch) {
                 self.abandon().await;
             }
         }
     }
 
+    /// `None` for a grant that release 0.4.0 has made, whose mount keeps its reservation key.
     fn granting_cluster(&self, epoch: u64) -> Option<GrantingCluster> {
-        let state = self.node.cluster.state();
+        let state = self.node.state();
         let id = u128::from_le_bytes(state.cluster()?.cluster_id.0);
         let last_untagged_epoch = state.moving_volume(self.ports.id)?.last_untagged_epoch;
         let tag = (id >> 64) as u64 ^ id as u64;
-        (self.has_generations() && epoch > last_untagged_epoch)
-            .then_some(GrantingCluster { tag, last_untagged_epoch })
+        (epoch > last_untagged_epoch).then_some(GrantingCluster { tag, last_untagged_epoch })
     }
 
     async fn has_usable_mount(&self, epoch: u64) -> bool {
@@ -183,30 +211,30 @@ impl VolumeKeeper {
     async fn open(
         &self,
         grant: VolumeGrant,
-    ) -> Result<Option<(Volume, Option<GenerationChange>)>, DeviceError> {
-        let vfs = self.ports.opener.open(grant).await?;
+    ) -> Result<Option<(N::Mount, Option<GenerationChange>)>, DeviceError> {
+        let mount = self.ports.opener.open(grant).await?;
         if !self.has_current_generation().await? {
             return Ok(None);
         }
         // A node that has lost its grant must not take the generation of the next owner for its own.
-        let record = self.record().filter(|it| it.epoch == grant.epoch && self.has_generations());
+        let record = self.record().filter(|volume| volume.epoch == grant.epoch);
         let generation = match record {
             Some(volume) => Some(self.write_generation(&volume).await?),
             None => None,
         };
-        Ok(Some((self.node.new_volume(vfs), generation)))
+        Ok(Some((mount, generation)))
     }
 
-    async fn serve(&self, epoch: u64, opened: Volume, generation: Option<GenerationChange>) {
+    async fn serve(&self, epoch: u64, opened: N::Mount, generation: Option<GenerationChange>) {
         let id = self.ports.id;
         // Before the entry, which gives this node the storage steps of the former owner.
-        self.node.volumes.insert(opened);
+        self.node.add_volume(opened);
         self.submit(epoch, VolumeStep::Serve { generation }).await;
         // The outcome does not tell: a command that was submitted twice is refused although it has taken effect.
         if self.own_grant().is_some_and(|(granted, owner)| granted == epoch && owner.is_server()) {
             self.observations.lock().record_served();
             self.update_response_hold();
-            self.node.storage_health.set_attached(id, true);
+            self.node.health().set_attached(id, true);
             info!(volume = id.0, epoch, "the volume is served");
         } else {
             sometimes!("grant_is_lost_during_the_attach");
@@ -239,18 +267,20 @@ impl VolumeKeeper {
             }
             TakeError::Attach(AttachError::Device(error)) => {
                 error!(volume, %error, "cannot attach the volume");
-                self.observations.lock().record_attach_failure(error, self.node.clock.boot());
+                self.observations.lock().record_attach_failure(error, self.node.now());
                 // Otherwise the log would grant the volume to this node again at once.
-                let is_reported = || self.recorded_report().is_some_and(|it| it.obstacle.is_some());
-                tokio::select! {
-                    biased;
-                    () = poll_until(is_reported) => {}
-                    () = sleep(RETRY_PAUSE) => {}
-                }
+                wait_at_most(&*self.node, RETRY_PAUSE, self.wait_until_obstacle_is_recorded())
+                    .await;
                 VolumeStep::Release { failure: None }
             }
         };
         self.submit(epoch, step).await;
+    }
+
+    async fn wait_until_obstacle_is_recorded(&self) {
+        while self.recorded_report().is_none_or(|report| report.obstacle.is_none()) {
+            self.node.sleep_until_poll(POLL_INTERVAL).await;
+        }
     }
 
     /// Ends all use of the volume, and records that.
@@ -261,17 +291,15 @@ impl VolumeKeeper {
         let is_draining =
             || self.own_grant().is_some_and(|(_, it)| it.phase == OwnerPhase::Draining);
         // A client that is disconnected while the address still responds would connect again, and be refused.
-        while is_draining() && !node.are_volume_clients_at_rest(id) || node.holds_address_of(id) {
-            sleep(HAND_OVER_INTERVAL).await;
+        while is_draining() && !node.are_volume_clients_at_rest(id) || self.holds_address() {
+            self.node.sleep(HAND_OVER_INTERVAL).await;
         }
-        node.storage_health.set_attached(id, false);
+        node.health().set_attached(id, false);
         loop {
             node.disconnect_clients_of(id, "a volume that the client uses moves to another node");
-            // Every tree connect and every request in flight has a reference.
-            if !node.volumes.is_referenced(id) {
-                self.return_delegations().await;
-                let is_used =
-                    node.cluster.state().volumes_used_by(node.cluster.incarnation()).contains(&id);
+            if !node.is_referenced(id) {
+                node.return_delegations(id).await;
+                let is_used = node.state().volumes_used_by(node.incarnation()).contains(&id);
                 // A refusal means that a duty has begun meanwhile.
                 if !is_used
                     && !matches!(
@@ -285,31 +313,24 @@ impl VolumeKeeper {
             if !is_draining() {
                 return;
             }
-            sleep(HAND_OVER_INTERVAL).await;
+            self.node.sleep(HAND_OVER_INTERVAL).await;
         }
     }
 
-    async fn return_delegations(&self) {
-        let cluster = &self.node.cluster;
-        let state = cluster.state();
-        let own = state.delegations().filter(|(dir, delegation)| {
-            dir.volume == self.ports.id && delegation.holder == cluster.incarnation()
-        });
-        let directories: Vec<FileKey> = own.map(|(dir, _)| dir).collect();
-        drop(state);
-        let returns = directories.into_iter().map(|dir| cluster.return_delegation(dir));
-        if let Err(error) =
-            futures::future::join_all(returns).await.into_iter().collect::<Result<(), _>>()
-        {
-            debug!(%error, "a delegation is not returned yet");
-        }
+    /// True if the log gives this incarnation a floating address that follows the volume.
+    fn holds_address(&self) -> bool {
+        let state = self.node.state();
+        state.addresses().iter().any(|(_, address)| {
+            address.holder == Some(self.node.incarnation())
+                && state.followed_volume(address) == Some(self.ports.id)
+        })
     }
 
     async fn give_back(&self, epoch: u64) {
         self.sync_names().await;
         self.close_volume().await;
         if let Err(error) = self.detach().await {
-            let state = self.node.cluster.state();
+            let state = self.node.state();
             let has_standby = self.record().is_some_and(|it| state.standbys(&it).next().is_some());
             drop(state);
             // A mount that is removed by force keeps its device until the program ends, and no host could serve until then.
@@ -326,37 +347,34 @@ impl VolumeKeeper {
     /// Clients then lose nothing even if a program of the host prevents the unmount. Their files are synced already.
     async fn sync_names(&self) {
         let Some(volume) = self.node.volume(self.ports.id) else { return };
-        let Ok(namespace) = volume.enter(&self.node.gate).await else { return };
-        if let Err(error) = namespace.sync_all_names(self.node.issuer()).await {
+        if let Err(error) = self.node.sync_names(&volume).await {
             warn!(volume = self.ports.id.0, %error, "cannot sync the volume before it moves");
         }
     }
 
     /// Removes the volume from the node's volumes, and returns it.
-    fn forget_volume(&self) -> Option<Volume> {
+    fn forget_volume(&self) -> Option<N::Volume> {
         self.node.volume(self.ports.id)?;
-        self.node.storage_health.set_attached(self.ports.id, false);
-        let volume = self.node.volumes.remove(self.ports.id);
-        self.node.watches.forget_volume(self.ports.id);
-        volume
+        self.node.health().set_attached(self.ports.id, false);
+        self.node.remove_volume(self.ports.id)
     }
 
     /// Returns when no task of this process uses the mount.
     async fn close_volume(&self) {
         let Some(volume) = self.forget_volume() else { return };
-        while volume.has_clones() {
-            sleep(HAND_OVER_INTERVAL).await;
+        while N::has_clones(&volume) {
+            self.node.sleep(HAND_OVER_INTERVAL).await;
         }
     }
 
     /// Unmounts in order.
     async fn detach(&self) -> Result<(), DeviceError> {
-        let started_at = Instant::now();
+        let started_at = self.node.now();
         while let Err(error) = self.ports.device.detach(DetachMode::Orderly).await {
-            if started_at.elapsed() >= BUSY_TIMEOUT {
+            if started_at + BUSY_TIMEOUT <= self.node.now() {
                 return Err(error);
             }
-            sleep(POLL_INTERVAL).await;
+            self.node.sleep(POLL_INTERVAL).await;
         }
         self.observations.lock().record_detached();
         Ok(())

@@ -10,6 +10,7 @@ mod generation;
 mod ownership;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,15 +18,14 @@ use futures::future::join3;
 use holdfast_cluster::command::{ClusterCommand, Command, VolumeStep};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{MovingVolume, VolumeOwner};
-use holdfast_cluster::{shared_ticks, version};
+use holdfast_cluster::{inconsistency, version};
 use holdfast_device::{DeviceError, GenerationStamp, StampError, VolumeDevice, VolumeGrant};
 use holdfast_proto::types::VolumeId;
+use holdfast_vfs::Vfs;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::Node;
-use crate::ports::Vfs;
-use crate::request::submit::submit_until_decided;
+use crate::ports::Node;
 use device_report::DeviceObservations;
 
 /// How often the state is checked. Waiting for its changes would wake these tasks for every request of a client.
@@ -33,9 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Reaches the file system of a volume that is mounted.
 #[async_trait]
-pub trait MountOpener: Send + Sync {
+pub trait MountOpener<Mount = Arc<dyn Vfs>>: Send + Sync {
     /// Fails if the file system is not the cluster's volume, unless the grant is forced.
-    async fn open(&self, grant: VolumeGrant) -> Result<Arc<dyn Vfs>, DeviceError>;
+    async fn open(&self, grant: VolumeGrant) -> Result<Mount, DeviceError>;
 
     /// `None` if the volume has no stamp, or a damaged one.
     async fn read_stamp(&self) -> Result<Option<GenerationStamp>, DeviceError>;
@@ -45,57 +45,66 @@ pub trait MountOpener: Send + Sync {
 }
 
 /// One moving volume of this node's configuration.
-pub struct VolumePorts {
+pub struct VolumePorts<Mount = Arc<dyn Vfs>> {
     pub id: VolumeId,
     pub is_replicated: bool,
     /// The account of this process, if files have owners.
     pub user_id: Option<u32>,
     pub device: Arc<dyn VolumeDevice>,
-    pub opener: Arc<dyn MountOpener>,
+    pub opener: Arc<dyn MountOpener<Mount>>,
 }
 
 /// Declares the volume to the node, which then refuses its clients until it is granted. The returned task runs as long as
 /// the incarnation.
-pub fn start(node: &Arc<Node>, ports: VolumePorts) -> impl Future<Output = ()> + Send + use<> {
-    node.storage_health.add_moving_volume(ports.id);
+pub fn start<N: Node>(
+    node: &Arc<N>,
+    ports: VolumePorts<N::Mount>,
+) -> impl Future<Output = ()> + use<N> {
+    node.health().add_moving_volume(ports.id);
     let keeper = VolumeKeeper {
         node: Arc::clone(node),
         ports,
         observations: Mutex::default(),
         inspection_requested: Notify::new(),
         stamp_turn: tokio::sync::Mutex::default(),
+        has_ended: AtomicBool::new(false),
     };
-    Box::pin(async move {
-        poll_until(|| keeper.node.cluster.state().version() >= version::MOVING_VOLUMES).await;
+    async move {
+        // An older log has no generations, so a stale copy would be served.
+        if keeper.node.state().version() < version::RELEASE_0_5 {
+            return inconsistency::report("a moving volume is kept below state version 24");
+        }
         let device =
             join3(keeper.inspect_periodically(), keeper.answer_queries(), keeper.send_heartbeats());
         let log =
             join3(keeper.report_changes(), keeper.follow_grants(), keeper.advance_generations());
         futures::future::join(device, log).await;
-    })
+    }
 }
 
-struct VolumeKeeper {
-    node: Arc<Node>,
-    ports: VolumePorts,
+struct VolumeKeeper<N: Node> {
+    node: Arc<N>,
+    ports: VolumePorts<N::Mount>,
     observations: Mutex<DeviceObservations>,
     /// Notified after this node has changed the device.
     inspection_requested: Notify,
     /// Held from the reading of the log's generation until the log has decided about the next, so that a late stamp never
     /// replaces a newer one.
     stamp_turn: tokio::sync::Mutex<()>,
+    /// A submit has shown that this incarnation has ended.
+    has_ended: AtomicBool,
 }
 
-impl VolumeKeeper {
+impl<N: Node> VolumeKeeper<N> {
     fn record(&self) -> Option<MovingVolume> {
-        self.node.cluster.state().moving_volume(self.ports.id).cloned()
+        self.node.state().moving_volume(self.ports.id).cloned()
     }
 
     /// The epoch and the grant, if this incarnation owns the volume.
     fn own_grant(&self) -> Option<(u64, VolumeOwner)> {
-        let state = self.node.cluster.state();
+        let state = self.node.state();
         let volume = state.moving_volume(self.ports.id)?;
-        let own = volume.owner.filter(|owner| owner.incarnation == self.node.cluster.incarnation());
+        let own = volume.owner.filter(|owner| owner.incarnation == self.node.incarnation());
         own.map(|owner| (volume.epoch, owner))
     }
 
@@ -103,12 +112,8 @@ impl VolumeKeeper {
     async fn submit(&self, epoch: u64, step: VolumeStep) -> Option<Outcome> {
         let command =
             Command::Cluster(ClusterCommand::ChangeVolume { volume: self.ports.id, epoch, step });
-        submit_until_decided(&self.node, command, "the state of a moving volume").await
-    }
-}
-
-async fn poll_until(condition: impl Fn() -> bool) {
-    while !condition() {
-        shared_ticks::sleep(POLL_INTERVAL).await;
+        let outcome = self.node.submit(command).await;
+        self.has_ended.fetch_or(outcome.is_none(), Ordering::Relaxed);
+        outcome
     }
 }

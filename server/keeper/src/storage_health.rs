@@ -16,7 +16,7 @@ use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::Node;
+use crate::ports::Node;
 
 /// An operation or a probe that takes longer than this counts as waiting for the storage.
 pub const SLOW_THRESHOLD: Duration = Duration::from_millis(150);
@@ -264,10 +264,10 @@ impl StorageHealth {
 ///
 /// A fence helps if another node can replace this one. It may also help against a single call that
 /// hangs on storage whose probes succeed. The time of a stall does not count against a call.
-pub fn should_peers_keep_waiting(node: &Node) -> bool {
-    let now = node.clock.boot();
-    let oldest_start = node.gate.oldest_start();
-    let table = node.storage_health.table.lock();
+pub fn should_peers_keep_waiting(node: &impl Node) -> bool {
+    let now = node.now();
+    let oldest_start = node.oldest_operation_start();
+    let table = node.health().table.lock();
     let is_stalled =
         table.volumes.values().any(|health| health.is_probe_pending_for(table.timers.stall, now));
     let is_hung = oldest_start
@@ -276,8 +276,8 @@ pub fn should_peers_keep_waiting(node: &Node) -> bool {
 }
 
 /// True if an operation of this node has been in flight for `time`.
-pub fn has_operation_older_than(node: &Node, time: Duration) -> bool {
-    node.gate.oldest_start().is_some_and(|started| started + time <= node.clock.boot())
+pub fn has_operation_older_than(node: &impl Node, time: Duration) -> bool {
+    node.oldest_operation_start().is_some_and(|started| started + time <= node.now())
 }
 
 /// A trouble as a sentence for administrators.

@@ -9,12 +9,10 @@ use holdfast_proto::types::NodeId;
 /// acknowledged write.
 pub fn copy_policy(volume: &MovingVolume, node: NodeId, copies: CopyState) -> CopyPolicy {
     let is_served_elsewhere = volume.server().is_some_and(|server| server != node);
-    let is_superseded = is_served_elsewhere && volume.is_written_alone();
+    let is_superseded = is_served_elsewhere && volume.is_owner_alone;
     // The copy has caught up since the node's last report, which the log has yet to take into account.
     let has_caught_up = copies != CopyState::LocalBehind
         && volume.host(node).is_some_and(|host| host.report.is_behind);
-    // Before version 24, the log also outdates a copy for a grantee that may never serve.
-    let is_final = volume.sole_current_copy.is_none();
     // A stale copy still has the log's generation then. If it filled a new disk, no mount could tell that from the right one.
     let could_pass_for_current = volume.is_generation_due && volume.owner.is_none();
     // A mirror has two copies. With a third record, the server may be this very host under its former node id.
@@ -26,7 +24,7 @@ pub fn copy_policy(volume: &MovingVolume, node: NodeId, copies: CopyState) -> Co
         CopyStatus::Outdated if could_pass_for_current => CopyPolicy::Isolate,
         CopyStatus::Outdated | CopyStatus::Unverified if has_former_id => CopyPolicy::Keep,
         CopyStatus::Outdated | CopyStatus::Unverified if is_superseded => CopyPolicy::Discard,
-        CopyStatus::Outdated if is_final && !has_caught_up => CopyPolicy::Outdate,
+        CopyStatus::Outdated if !has_caught_up => CopyPolicy::Outdate,
         CopyStatus::Outdated | CopyStatus::Unverified => CopyPolicy::Keep,
     }
 }
@@ -42,25 +40,20 @@ pub fn step_for_copies(
 ) -> Option<VolumeStep> {
     let is_server = before.server() == Some(node);
     let are_all_current =
-        !before.is_written_alone() && before.current_copies().count() == before.hosts.len();
-    // Before version 24, only the host with the current copy may report.
-    let has_evidence =
-        before.has_current_data() && before.sole_current_copy.is_none_or(|current| current == node);
+        !before.is_owner_alone && before.current_copies().count() == before.hosts.len();
     match copies {
-        CopyState::InSync if has_evidence && !are_all_current => {
+        CopyState::InSync if before.has_current_data() && !are_all_current => {
             Some(VolumeStep::RecordInSync { revision: before.copy_revision })
         }
         // The device asks no query if the peer loses its disk, or disconnects in order or while it catches up.
-        CopyState::PeerBehind if is_server && (!before.is_written_alone() || has_lost_peer) => {
+        CopyState::PeerBehind if is_server && (!before.is_owner_alone || has_lost_peer) => {
             Some(VolumeStep::ConfirmOwner)
         }
-        // A mount outlasts its own disk only on a peer that is up to date, which the log may not know yet. Before version 24,
-        // the log refuses that news while it has a sole current copy.
+        // A mount outlasts its own disk only on a peer that is up to date, which the log may not know yet.
         CopyState::LocalBehind
             if is_server
                 && mount == (MountState::Mounted { epoch: before.epoch })
-                && !before.is_outdated(node)
-                && before.sole_current_copy.is_none() =>
+                && !before.is_outdated(node) =>
         {
             Some(VolumeStep::RecordOwnerBehind)
         }

@@ -4,9 +4,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_device::{DeviceCommands, DeviceError, DeviceKind};
 
-use super::block_device;
-use super::mount_table::{self, AutomaticMount, Mount, MountTable};
-use super::superblock::Superblock;
+use crate::host::{AutomaticMount, Host, Mount, MountTable, Superblock};
 
 /// The tags of /etc/fstab, and where udev links to their devices.
 const TAG_DIRECTORIES: [(&str, &str); 5] = [
@@ -46,6 +44,7 @@ impl MountSource {
 
 /// Where a volume's mount belongs, and how to recognize it.
 pub struct Placement {
+    pub host: &'static dyn Host,
     /// Without symbolic links.
     pub mount_point: PathBuf,
     pub source: MountSource,
@@ -59,40 +58,43 @@ impl Placement {
         table.0.iter().rfind(|mount| mount.mount_point == self.mount_point && self.is_own(mount))
     }
 
+    fn device_number(&self) -> Option<u64> {
+        self.host.device_number(self.source.device()?)
+    }
+
     fn is_own(&self, mount: &Mount) -> bool {
-        let number = self.source.device().and_then(block_device::number);
         self.source == MountSource::Command
             || self.mount_device == Some(mount.device)
-            || is_on(mount, number.as_slice())
+            || is_on(self.host, mount, self.device_number().as_slice())
     }
 
     /// The numbers of the device and of those directly below it, which show the same file system.
     fn device_numbers(&self) -> Result<Vec<u64>, DeviceError> {
-        let Some(number) = self.source.device().and_then(block_device::number) else {
+        let Some(number) = self.device_number() else {
             return Ok(Vec::new());
         };
-        let lower = block_device::lower_devices(number)?;
+        let lower = self.host.lower_devices(number)?;
         let lower =
-            lower.iter().filter_map(|name| block_device::number(&Path::new("/dev").join(name)));
+            lower.iter().filter_map(|name| self.host.device_number(&Path::new("/dev").join(name)));
         Ok(lower.chain([number]).collect())
     }
 }
 
-fn is_on(mount: &Mount, devices: &[u64]) -> bool {
+fn is_on(host: &dyn Host, mount: &Mount, devices: &[u64]) -> bool {
     // Btrfs reports a device number of its own.
     devices.contains(&mount.device)
-        || (mount.fs_type == "btrfs" && names_any(&mount.source, devices))
+        || (mount.fs_type == "btrfs" && names_any(host, &mount.source, devices))
 }
 
 /// True if a source of a mount table leads to one of `devices`.
-fn names_any(source: &str, devices: &[u64]) -> bool {
+fn names_any(host: &dyn Host, source: &str, devices: &[u64]) -> bool {
     let tagged = source.split_once('=').and_then(|(tag, value)| {
         let (_, directory) = TAG_DIRECTORIES.iter().find(|(known, _)| *known == tag)?;
         Some(Path::new(directory).join(value))
     });
     let path = tagged.unwrap_or_else(|| source.into());
     // Any other path could lie on a file system that hangs.
-    path.starts_with("/dev") && block_device::number(&path).is_some_and(|it| devices.contains(&it))
+    path.starts_with("/dev") && host.device_number(&path).is_some_and(|it| devices.contains(&it))
 }
 
 /// Returns each conflict with its remedy. Reads nothing from the device.
@@ -103,17 +105,17 @@ pub fn find(
 ) -> Result<Vec<String>, DeviceError> {
     let devices = placement.device_numbers()?;
     let mut problems = in_mount_table(placement, table, &devices);
-    problems.extend(in_fstab(placement, &mount_table::automatic_mounts()?, &devices, superblock));
+    problems.extend(in_fstab(placement, &placement.host.automatic_mounts()?, &devices, superblock));
     if table.top_at(&placement.mount_point).is_none() {
-        problems.extend(missing_mount_point(&placement.mount_point));
+        problems.extend(missing_mount_point(placement.host, &placement.mount_point));
     }
     Ok(problems)
 }
 
-pub fn missing_mount_point(path: &Path) -> Option<String> {
+pub fn missing_mount_point(host: &dyn Host, path: &Path) -> Option<String> {
     let name = path.display();
     let problem = format!("The mount point {name} is not a directory. Run `mkdir -p {name}`.");
-    (!path.is_dir()).then_some(problem)
+    (!host.is_directory(path)).then_some(problem)
 }
 
 fn in_mount_table(placement: &Placement, table: &MountTable, devices: &[u64]) -> Vec<String> {
@@ -125,7 +127,7 @@ fn in_mount_table(placement: &Placement, table: &MountTable, devices: &[u64]) ->
                 format!("{source} is mounted at the volume's mount point. Run `umount {path}`.")
             });
         }
-        is_on(mount, devices).then(|| {
+        is_on(placement.host, mount, devices).then(|| {
             format!(
                 "{source} is mounted at {path}, but only Holdfast may mount the volume's device. Run `umount {path}`."
             )
@@ -148,7 +150,7 @@ fn in_fstab(
     let is_conflict = |line: &&AutomaticMount| {
         line.mount_point == placement.mount_point
             || placement.source.device() == Some(Path::new(&line.source))
-            || names_any(&line.source, devices)
+            || names_any(placement.host, &line.source, devices)
             || names_file_system(&line.source)
     };
     let describe = |line: &AutomaticMount| {
@@ -165,9 +167,11 @@ fn in_fstab(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::{LocalHost, mount_table};
 
     fn placement() -> Placement {
         Placement {
+            host: &LocalHost,
             mount_point: "/srv/data".into(),
             source: MountSource::Device("/dev/absent".into()),
             mount_device: Some(rustix::fs::makedev(147, 0)),

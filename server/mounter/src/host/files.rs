@@ -1,0 +1,46 @@
+//! Small files of this machine.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use holdfast_device::DeviceError;
+
+use super::{Context, Files, LocalHost};
+
+impl Files for LocalHost {
+    fn read_file(&self, path: &Path) -> Result<Option<String>, DeviceError> {
+        match fs::read(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(String::from_utf8_lossy(&bytes.cannot("read", path)?).into_owned())),
+        }
+    }
+
+    fn replace_file(&self, path: &Path, text: &str) -> Result<(), DeviceError> {
+        let temporary = path.with_extension("new");
+        let mut file = File::create(&temporary).cannot("create", &temporary)?;
+        file.write_all(text.as_bytes())
+            .and_then(|()| file.sync_all())
+            .cannot("write", &temporary)?;
+        fs::rename(&temporary, path).cannot("replace", path)
+    }
+
+    fn remove_file(&self, path: &Path) -> Result<(), DeviceError> {
+        match fs::remove_file(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.cannot("remove", path),
+        }
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        path.exists()
+    }
+
+    fn is_directory(&self, path: &Path) -> bool {
+        path.is_dir()
+    }
+
+    fn resolve(&self, path: &Path) -> PathBuf {
+        fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
+    }
+}
