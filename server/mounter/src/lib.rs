@@ -2,13 +2,13 @@
 //!
 //! From the lowest layer: `host` is the port to the kernel and programs, `driver` takes and releases each kind of device, `volume`
 //! adds the mount and its record, and `helper` connects the unprivileged node with those. Everything below `helper`
-//! blocks, for as long as the storage does.
+//! blocks, for as long as the storage does. Administrators' commands use `drbd` and `scrub`.
 
 mod check;
 mod conflicts;
+pub mod drbd;
 mod driver;
 mod emulated;
-mod evictable_lock;
 mod helper;
 pub mod host;
 mod risks;
@@ -23,9 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub use check::check;
 pub use emulated::EmulatedDevice;
-pub use evictable_lock::EvictableLock;
 pub use helper::{HelperDevice, drbd_fence_peer, serve};
-pub use host::program::Program;
 pub use risks::find_risks;
 pub use trust::{NodeIds, check_configuration_access};
 pub use volume::Volume;

@@ -9,8 +9,11 @@ use std::time::Duration;
 use holdfast_device::{DeviceError, DeviceKind};
 
 use crate::MovingVolume;
-use crate::driver::drbd::{Version, loaded_version};
-use crate::host::{FileSystems, Files, LocalHost, Program, Threads};
+use crate::driver::drbd::configuration::Configuration;
+use crate::driver::drbd::{PACKAGE, Version, loaded_version};
+use crate::host::{
+    FileSystems, Files, LocalHost, Programs, TOOL_TIME_LIMIT, Threads, system_program,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The resynchronization that follows has no limit.
@@ -61,7 +64,9 @@ pub fn scrub(volume: &MovingVolume, announce: impl Fn(&str)) -> Result<ScrubOutc
     if !was_in_sync || !mirror.state()?.is_in_sync {
         return Ok(ScrubOutcome::NotCompared("they were not in sync"));
     }
-    if !drbd("drbdsetup", &["show", mirror.resource])?.contains("verify-alg") {
+    let running =
+        Configuration::parse(&drbd("drbdsetup", &["show", mirror.resource])?, mirror.resource);
+    if running.is_none_or(|running| running.statements("verify-alg").is_empty()) {
         return Ok(ScrubOutcome::NotCompared("the DRBD resource has no verify-alg"));
     }
     announce("comparing the two copies");
@@ -99,7 +104,7 @@ fn scrub_btrfs(mount_point: &Path) -> Result<BtrfsCounts, DeviceError> {
     // -f: a scrub that a power cut has ended is still on record as running. The kernel refuses a second one.
     let arguments = ["scrub", "start", "-B", "-R", "-f", &mount_point.to_string_lossy()];
     let finished =
-        Program::system("btrfs", "btrfs-progs", &arguments)?.time_limit(None).finish()?;
+        LocalHost.finish(system_program("btrfs", "btrfs-progs", &arguments)?.time_limit(None))?;
     let has_run = matches!(finished.status.code(), Some(0 | UNCORRECTED_ERRORS));
     BtrfsCounts::parse(&finished.stdout).filter(|_| has_run).ok_or_else(|| {
         let message = finished.message();
@@ -108,7 +113,7 @@ fn scrub_btrfs(mount_point: &Path) -> Result<BtrfsCounts, DeviceError> {
 }
 
 fn drbd(program: &str, arguments: &[&str]) -> Result<String, DeviceError> {
-    Program::system(program, "drbd-utils", arguments)?.run()
+    LocalHost.run_tool(program, PACKAGE, arguments, TOOL_TIME_LIMIT)
 }
 
 struct Mirror<'r> {

@@ -1,6 +1,7 @@
 //! Tools for the operating system that every part of the program uses. None of them knows Holdfast's formats.
 
 pub mod duration;
+pub mod evictable_lock;
 pub mod files;
 pub mod input;
 pub mod mounts;

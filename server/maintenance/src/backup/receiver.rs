@@ -11,7 +11,7 @@ use std::process::Stdio;
 use anyhow::{anyhow, bail};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_mounter::EvictableLock;
+use holdfast_system::evictable_lock::EvictableLock;
 use holdfast_system::files::with_path;
 use holdfast_system::program::{Program, RunningProgram};
 use holdfast_system::size::format_bytes;

@@ -8,8 +8,7 @@ use tokio::sync::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::host::program::Program;
-use crate::host::{in_thread, processes};
+use crate::host::{Program, in_thread, processes};
 use crate::volume::Volume;
 
 const SUPERVISION_INTERVAL: Duration = Duration::from_secs(1);

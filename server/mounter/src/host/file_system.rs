@@ -7,13 +7,13 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use holdfast_device::{AttachError, DeviceError};
+use holdfast_system::evictable_lock::EvictableLock;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, MountFlags, UnmountFlags};
 
 use super::mount_table::{self, AutomaticMount, Mount, MountTable};
 use super::{BlockDevices, Context, FileSystems, LocalHost, ioctl, processes, retry_briefly};
-use crate::EvictableLock;
 
 /// The options of mount(8) that are flags of the system call: the flag, the option that sets it, and the one that clears it.
 const FLAG_OPTIONS: [(MountFlags, &str, &str); 12] = [

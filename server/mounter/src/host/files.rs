@@ -1,10 +1,11 @@
 //! Small files of this machine.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::DeviceError;
+use holdfast_system::files::write_atomically;
 
 use super::{Context, Files, LocalHost};
 
@@ -17,12 +18,7 @@ impl Files for LocalHost {
     }
 
     fn replace_file(&self, path: &Path, text: &str) -> Result<(), DeviceError> {
-        let temporary = path.with_extension("new");
-        let mut file = File::create(&temporary).cannot("create", &temporary)?;
-        file.write_all(text.as_bytes())
-            .and_then(|()| file.sync_all())
-            .cannot("write", &temporary)?;
-        fs::rename(&temporary, path).cannot("replace", path)
+        write_atomically(path, text.as_bytes(), 0o644).cannot("replace", path)
     }
 
     fn remove_file(&self, path: &Path) -> Result<(), DeviceError> {

@@ -10,7 +10,7 @@ pub(crate) mod json_file;
 pub(crate) mod mount_table;
 mod port;
 pub(crate) mod processes;
-pub(crate) mod program;
+mod program;
 mod superblock;
 
 use std::fmt::Display;
@@ -22,6 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 pub use self::port::*;
+pub(crate) use self::program::system_program;
 
 /// The machine on which this process runs.
 pub(crate) struct LocalHost;

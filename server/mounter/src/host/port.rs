@@ -5,14 +5,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_device::{AttachError, DeviceError, OwnershipAnswer};
+pub use holdfast_system::program::{Finished, Program};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 pub use tokio::time::Instant;
 
 pub use super::ioctl::{ScsiCompletion, Transfer};
 pub use super::mount_table::{AutomaticMount, Mount, MountTable};
-pub use super::program::{Finished, Program};
 pub use super::superblock::Superblock;
+
+/// The time limit of a tool that waits for no disk and no log.
+pub(crate) const TOOL_TIME_LIMIT: Option<Duration> = Some(Duration::from_secs(30));
 
 pub trait Host: Threads + Programs + Files + BlockDevices + FileSystems + Sync {}
 

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use holdfast_device::DeviceError;
 
 use crate::Risk;
-use crate::host::{BlockDevices, Context, Files, LocalHost, Program, Programs, block_device};
+use crate::host::{
+    BlockDevices, Context, Files, LocalHost, Programs, TOOL_TIME_LIMIT, block_device,
+};
 
 const RETRIES_SETTING: &str = "node.session.initial_login_retry_max";
 /// An hour, with the default of 15 s for each attempt.
@@ -32,7 +34,7 @@ pub fn late_storage(disk: &Path) -> Result<Vec<Risk>, DeviceError> {
         let arguments = ["-m", "node", "-T", &target, "-o", "show"];
         risks.extend(of_records(
             &target,
-            &Program::system("iscsiadm", "open-iscsi", &arguments)?.run()?,
+            &LocalHost.run_tool("iscsiadm", "open-iscsi", &arguments, TOOL_TIME_LIMIT)?,
         ));
     }
     Ok(risks)

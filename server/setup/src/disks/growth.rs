@@ -7,6 +7,7 @@ use clap::Args;
 use holdfast_cli::volume;
 use holdfast_device::DeviceKind;
 use holdfast_maintenance::volume_job::ServedVolume;
+use holdfast_mounter::drbd::DrbdResource;
 use holdfast_proto::types::VolumeId;
 use holdfast_system::mounts::{MountEntry, MountTable};
 use holdfast_system::program::Program;
@@ -14,8 +15,6 @@ use holdfast_system::size::format_bytes;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::argument_values::parse_volume_id;
 use holdfast_terminal::node_selector::{NodeSelector, print_success};
-
-use crate::drbd_resource::DrbdResource;
 
 pub const LONG_ABOUT: &str = "Enlarge a moving volume to the size of its disks.\n\n\
     First enlarge the disks while the servers run, or replace one after the other with `holdfast volume replace-disk`. Then run \

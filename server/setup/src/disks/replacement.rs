@@ -10,6 +10,7 @@ use holdfast_admin::moving_volumes::state;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::volume;
 use holdfast_device::DeviceKind;
+use holdfast_mounter::drbd::{DrbdResource, SIGNATURE_KIND, disk_bytes_for};
 use holdfast_proto::types::VolumeId;
 use holdfast_system::program::Program;
 use holdfast_system::size::format_bytes;
@@ -19,7 +20,6 @@ use holdfast_terminal::confirmation::confirm;
 use holdfast_terminal::node_selector::NodeSelector;
 use holdfast_terminal::progress_poller::ProgressPoller;
 
-use crate::drbd_resource::{DrbdResource, disk_bytes_for};
 use crate::empty_disk::Disk;
 
 pub const LONG_ABOUT: &str = "Give this host's copy of a mirror a new disk.\n\n\
@@ -63,7 +63,8 @@ pub async fn run(arguments: &ReplaceDiskArguments) -> CommandResult {
         Path::new(path).canonicalize().ok() == Path::new(disk.path()).canonicalize().ok()
     };
     let is_configured = is_same(&resource.configured_disk()?);
-    let is_formatted = is_configured && disk.signatures()?.iter().any(|it| it.kind == "drbd");
+    let is_formatted =
+        is_configured && disk.signatures()?.iter().any(|found| found.kind == SIGNATURE_KIND);
     if !is_formatted {
         check_disk(&mut client, id, &resource, &disk).await?;
         let volume = check_other_copy(&mut client, id, config.id.0).await?;

@@ -86,7 +86,7 @@ impl SetupChoices {
         let has_two_servers = storage_hosts.len() == 2;
         let (volume, fence, mirror) = match self.storage.choose(&self.fence)? {
             StorageChoice::NewMirror(plan) => {
-                let resource = FenceChoice::Drbd(mirror::RESOURCE.to_owned());
+                let resource = FenceChoice::Drbd(mirror::RESOURCE_NAME.to_owned());
                 (self.storage.mount_point(), resource, Some(plan))
             }
             StorageChoice::Device(device) => (self.storage.mount_point(), device, None),

@@ -16,6 +16,7 @@ use holdfast_cli::volume;
 use holdfast_cluster::peer_address::PeerHost;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
+use holdfast_mounter::drbd::MirrorEnds;
 use holdfast_terminal::argument_values::parse_node_id;
 use holdfast_terminal::confirmation::confirm;
 use holdfast_terminal::node_selector::{DEFAULT_CONFIG_FILE, print_success};
@@ -25,7 +26,7 @@ use tokio::time::sleep;
 
 use super::choices::{DEFAULT_AUTHORITY, parse_other_host};
 use super::fence_choice::FenceChoice;
-use super::mirror::MirrorEnds;
+use super::mirror::mirror_ends;
 use super::plan::{ClusterPlan, PlannedHost, VOLUME};
 use super::record::{SetupLock, SetupRecord};
 use super::{installation, invitation, service};
@@ -145,9 +146,8 @@ impl HostChange {
             let new_node = (server.node >= status.next_node_id).then_some(server.node);
             plan.mirror =
                 plan.mirror.as_ref().map(|it| it.for_later_server(new_node)).transpose()?;
-            mirror =
-                plan.mirror.as_ref().map(|_| MirrorEnds::of(&plan, status.node)).transpose()?;
-            mirror.as_ref().map(MirrorEnds::edited_file).transpose()?;
+            mirror = plan.mirror.as_ref().map(|_| mirror_ends(&plan, status.node)).transpose()?;
+            mirror.as_ref().map(MirrorEnds::check_file).transpose()?;
         }
         Ok(HostChange { plan, new_hosts, replaced: arguments.replace, mirror })
     }

@@ -11,6 +11,7 @@ mod installation;
 mod invitation;
 mod invite;
 mod mirror;
+mod mirror_plan;
 mod plan;
 mod record;
 mod root_service;

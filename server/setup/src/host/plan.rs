@@ -11,7 +11,7 @@ use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 use super::fence_choice::FenceChoice;
-use super::mirror::MirrorPlan;
+use super::mirror_plan::MirrorPlan;
 
 pub const DATA_DIRECTORY: &str = "/var/lib/holdfast";
 pub const CERTIFICATE_DIRECTORY: &str = "/etc/holdfast/certificates";

@@ -1,4 +1,7 @@
-//! Parses the output of `drbdadm dump` and `drbdsetup show`, and finds the settings that would endanger the data.
+//! Parses resource files and the output of `drbdadm dump` and `drbdsetup show`, and finds the settings that would endanger the data.
+
+use std::ops::Range;
+use std::str::CharIndices;
 
 use super::Version;
 use crate::Risk;
@@ -100,13 +103,15 @@ const RISKY_VALUES: [(&str, &str, &str); 3] = [
 
 /// `words;` or `words { children }`.
 #[derive(Clone, Default, Debug)]
-struct Statement {
-    words: Vec<String>,
-    children: Vec<Statement>,
+pub struct Statement {
+    pub words: Vec<String>,
+    pub children: Vec<Statement>,
+    /// The bytes of the text, from the first word to the semicolon or the closing brace.
+    pub span: Range<usize>,
 }
 
 impl Statement {
-    fn keyword(&self) -> &str {
+    pub fn keyword(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
 
@@ -123,23 +128,27 @@ impl Statement {
 }
 
 /// Parses up to the brace that closes the block, or to the end of the text.
-fn parse_block(text: &mut std::str::Chars, depth: usize) -> Vec<Statement> {
+fn parse_block(text: &mut CharIndices, depth: usize) -> Vec<Statement> {
     let mut statements = Vec::new();
     let mut words = Vec::new();
     let mut word = String::new();
-    while let Some(character) = text.next() {
+    let mut start = 0;
+    while let Some((offset, character)) = text.next() {
+        if words.is_empty() && word.is_empty() {
+            start = offset;
+        }
         let ends_word = character.is_whitespace() || "#;{}".contains(character);
         if ends_word && !word.is_empty() {
             words.push(std::mem::take(&mut word));
         }
         match character {
             '"' => read_quoted(text, &mut word),
-            '#' => drop(text.find(|character| *character == '\n')),
-            ';' => statements
-                .push(Statement { words: std::mem::take(&mut words), children: Vec::new() }),
-            '{' if depth < NESTING_MAX => {
-                let children = parse_block(text, depth + 1);
-                statements.push(Statement { words: std::mem::take(&mut words), children });
+            '#' => drop(text.find(|(_, character)| *character == '\n')),
+            ';' | '{' if character == ';' || depth < NESTING_MAX => {
+                let children =
+                    if character == '{' { parse_block(text, depth + 1) } else { Vec::new() };
+                let words = std::mem::take(&mut words);
+                statements.push(Statement { words, children, span: start..text.offset() });
             }
             '}' => break,
             _ if ends_word => {}
@@ -149,11 +158,11 @@ fn parse_block(text: &mut std::str::Chars, depth: usize) -> Vec<Statement> {
     statements
 }
 
-fn read_quoted(text: &mut std::str::Chars, word: &mut String) {
-    while let Some(character) = text.next() {
+fn read_quoted(text: &mut CharIndices, word: &mut String) {
+    while let Some((_, character)) = text.next() {
         match character {
             '"' => return,
-            '\\' => word.extend(text.next()),
+            '\\' => word.extend(text.next().map(|(_, escaped)| escaped)),
             _ => word.push(character),
         }
     }
@@ -169,19 +178,36 @@ pub struct Configuration {
 impl Configuration {
     /// Returns `None` if the text lacks the resource.
     pub fn parse(text: &str, name: &str) -> Option<Configuration> {
-        let sections = parse_block(&mut text.chars(), 0);
+        let sections = parse_block(&mut text.char_indices(), 0);
         let resource = sections.iter().find(|section| section.words == ["resource", name])?.clone();
         let common = sections.into_iter().find(|section| section.keyword() == "common");
         Some(Configuration { name: name.to_owned(), resource, common: common.unwrap_or_default() })
     }
 
     /// An option can stand in several places, such as the section of each host.
+    pub fn statements(&self, option: &str) -> Vec<&Statement> {
+        let statements = self.resource.find_all(option);
+        if statements.is_empty() { self.common.find_all(option) } else { statements }
+    }
+
     fn values(&self, option: &str) -> Vec<&str> {
-        let mut statements = self.resource.find_all(option);
-        if statements.is_empty() {
-            statements = self.common.find_all(option);
-        }
-        statements.into_iter().map(Statement::value).collect()
+        self.statements(option).into_iter().map(Statement::value).collect()
+    }
+
+    /// The words that follow `option` in a section of the resource.
+    pub fn setting_in(&self, section: &str, option: &str) -> Option<&[String]> {
+        let section = self.resource.children.iter().find(|child| child.keyword() == section)?;
+        section
+            .find_all(option)
+            .into_iter()
+            .map(|statement| &statement.words[1..])
+            .find(|words| !words.is_empty())
+    }
+
+    pub fn hosts(&self) -> Vec<&Statement> {
+        let is_host =
+            |child: &&Statement| matches!(child.keyword(), "on" | "floating" | "stacked-on-top-of");
+        self.resource.children.iter().filter(is_host).collect()
     }
 
     pub fn number(&self, option: &str) -> Option<u32> {
@@ -215,9 +241,7 @@ impl Configuration {
                  \"/usr/bin/holdfast {HANDLER_SUBCOMMAND}\";` in its section handlers, on both hosts."
             ));
         }
-        let is_host =
-            |child: &&Statement| matches!(child.keyword(), "on" | "floating" | "stacked-on-top-of");
-        let hosts = self.resource.children.iter().filter(is_host).count();
+        let hosts = self.hosts().len();
         if hosts != 2 {
             problems.push(format!(
                 "The DRBD resource {name} has {hosts} host sections. Give it exactly two: the arbiter needs no DRBD."
@@ -327,6 +351,23 @@ mod tests {
         assert_eq!(configuration.handler(), Some("/usr/bin/holdfast drbd-fence-peer"));
         assert_eq!(configuration.minor(), Some(4));
         assert!(Configuration::parse(FILES, "r1").is_none());
+    }
+
+    #[test]
+    fn settings_are_found_in_their_sections() {
+        let shown = "resource r0 {\n _remote_host {\n  address\t\tipv4 192.0.2.2:7789;\n }\n _this_host {\n  \
+                     address\t\tipv4 192.0.2.1:7789;\n  volume 0 {\n   disk {\n   }\n   disk\t\t\"/dev/sdb\";\n  }\n }\n}\n";
+        let running = Configuration::parse(shown, "r0").unwrap();
+        assert_eq!(
+            running.setting_in("_remote_host", "address").unwrap(),
+            ["ipv4", "192.0.2.2:7789"]
+        );
+        assert_eq!(
+            running.setting_in("_this_host", "address").unwrap(),
+            ["ipv4", "192.0.2.1:7789"]
+        );
+        assert_eq!(running.setting_in("_this_host", "disk").unwrap(), ["/dev/sdb"]);
+        assert_eq!(running.setting_in("_remote_host", "disk"), None);
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use holdfast_device::{CopyPolicy, DeviceError};
 
 use super::status::{Connection, Disk, Status};
-use super::{DrbdDriver, TOOL_TIME_LIMIT, Version, loaded_version};
-use crate::host::Instant;
+use super::{DrbdDriver, Version, loaded_version};
+use crate::host::{Instant, TOOL_TIME_LIMIT};
 
 /// DRBD 8.4 sometimes stops accepting its peer's connections while it waits for them. It is restarted after this time.
 const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(20);

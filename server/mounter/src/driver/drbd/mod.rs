@@ -4,7 +4,7 @@
 //! fence-peer handler reports the peer as outdated. The handler does that only when the log has confirmed the owner.
 
 mod backing_disk;
-mod configuration;
+pub mod configuration;
 mod connection;
 mod metadata;
 mod peer_timeout;
@@ -13,7 +13,6 @@ mod progress;
 mod status;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use holdfast_device::{CopyPolicy, CopyState, DetachMode, DeviceError, VolumeGrant};
 use parking_lot::Mutex;
@@ -24,15 +23,14 @@ use self::connection::History;
 use self::status::{Connection, Disk, Promotion, Status};
 use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
 use crate::FenceTest;
-use crate::host::{Host, Instant, Program, retry_briefly};
+use crate::host::{Host, Instant, Program, TOOL_TIME_LIMIT, retry_briefly};
 
 /// If this variable is set, the handler only checks that it reaches the helper.
 pub const HANDLER_TEST_VARIABLE: &str = "HOLDFAST_FENCE_TEST";
 /// The handler's exit code after a successful test. DRBD gives it no meaning.
 pub const HANDLER_TEST_PASSED: u8 = 42;
 
-const PACKAGE: &str = "drbd-utils";
-const TOOL_TIME_LIMIT: Option<Duration> = Some(Duration::from_secs(30));
+pub const PACKAGE: &str = "drbd-utils";
 const VERSION_FILE: &str = "/proc/drbd";
 /// The program through which the kernel runs handlers.
 const USERMODE_HELPER_FILE: &str = "/sys/module/drbd/parameters/usermode_helper";

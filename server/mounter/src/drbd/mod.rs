@@ -1,0 +1,145 @@
+//! What administrators' commands do to a DRBD resource: create it, and give it another disk, another peer or a larger size.
+//!
+//! These calls run in the command's process, beside the helper and its driver.
+
+pub mod creation;
+mod resource_file;
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use holdfast_device::DeviceError;
+use holdfast_system::files::{with_path, write_atomically};
+
+pub use self::resource_file::MirrorEnds;
+use crate::driver::drbd::PACKAGE;
+use crate::driver::drbd::configuration::Configuration;
+use crate::host::{LocalHost, Programs, system_program};
+
+/// What blkid calls a disk with DRBD's metadata.
+pub const SIGNATURE_KIND: &str = "drbd";
+const RESOURCE_DIRECTORY: &str = "/etc/drbd.d";
+const SECTOR_BYTES: u64 = 512;
+
+/// The size of the smallest disk that holds a device of this size with its internal metadata, by the formula of DRBD's manual.
+pub fn disk_bytes_for(device_bytes: u64) -> u64 {
+    let metadata_sectors = (device_bytes / SECTOR_BYTES).div_ceil(1 << 18) * 8 + 72;
+    device_bytes + metadata_sectors * SECTOR_BYTES
+}
+
+/// Runs one of DRBD's programs, for as long as its disk takes.
+fn run(program: &str, arguments: &[&str]) -> Result<(), DeviceError> {
+    LocalHost.run_tool(program, PACKAGE, arguments, None).map(drop)
+}
+
+fn file_error(path: &Path, error: &std::io::Error) -> DeviceError {
+    DeviceError(with_path(path, error).to_string())
+}
+
+pub struct DrbdResource<'n> {
+    name: &'n str,
+}
+
+impl DrbdResource<'_> {
+    pub const fn named(name: &str) -> DrbdResource<'_> {
+        DrbdResource { name }
+    }
+
+    pub fn file(&self) -> PathBuf {
+        Path::new(RESOURCE_DIRECTORY).join(format!("{}.res", self.name))
+    }
+
+    fn read_file(&self) -> Result<String, DeviceError> {
+        fs::read_to_string(self.file()).map_err(|error| file_error(&self.file(), &error))
+    }
+
+    /// The file keeps its owner and group.
+    fn write_file(&self, text: &str) -> Result<(), DeviceError> {
+        write_atomically(&self.file(), text.as_bytes(), 0o640)
+            .map_err(|error| file_error(&self.file(), &error))
+    }
+
+    fn query(&self, command: &str) -> Result<String, DeviceError> {
+        Ok(LocalHost.run_tool("drbdadm", PACKAGE, &[command, self.name], None)?.trim().to_owned())
+    }
+
+    /// The settings in the kernel, which may differ from the file's. `None` if the resource is down.
+    fn running(&self) -> Result<Option<Configuration>, DeviceError> {
+        // The command fails for a resource that is down.
+        let show = system_program("drbdsetup", PACKAGE, &["show", self.name])?.time_limit(None);
+        Ok(Configuration::parse(&LocalHost.finish(show)?.stdout, self.name))
+    }
+
+    pub fn configured_disk(&self) -> Result<String, DeviceError> {
+        self.query("sh-ll-dev")
+    }
+
+    pub fn attached_disk(&self) -> Result<Option<String>, DeviceError> {
+        Ok(self
+            .running()?
+            .and_then(|running| running.setting_in("_this_host", "disk")?.first().cloned()))
+    }
+
+    /// Of the device, in bytes. 0 while the resource is down.
+    pub fn size(&self) -> Result<u64, DeviceError> {
+        let sectors =
+            fs::read_to_string(format!("/sys/class/block/drbd{}/size", self.query("sh-minor")?));
+        Ok(sectors.ok().and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0)
+            * SECTOR_BYTES)
+    }
+
+    /// Changes the disk in the file, which must name the present one once.
+    pub fn set_disk(&self, path: &str) -> Result<(), DeviceError> {
+        let present = self.configured_disk()?;
+        let text = resource_file::with_disk(&self.read_file()?, self.name, &present, path)
+            .ok_or_else(|| {
+                DeviceError(format!(
+                    "change this host's disk in {} to {path}, and run this command again",
+                    self.file().display()
+                ))
+            })?;
+        self.write_file(&text)
+    }
+
+    /// The resource must be down, or have no disk.
+    pub fn create_metadata(&self) -> Result<(), DeviceError> {
+        if self.query("sh-md-idx")? != "internal" {
+            return Err(DeviceError(format!(
+                "the resource has external metadata: run `drbdadm create-md {}` yourself",
+                self.name
+            )));
+        }
+        run("drbdadm", &["--", "--force", "create-md", self.name])
+    }
+
+    /// Fails on a host that has the device mounted. Succeeds if the resource is down already.
+    pub fn take_down(&self) -> Result<(), DeviceError> {
+        run("drbdsetup", &["down", self.name])
+    }
+
+    /// The new space is not copied, because no file system reads it before it has written there.
+    pub fn resize(&self) -> Result<(), DeviceError> {
+        run("drbdadm", &["--", "--assume-clean", "resize", self.name])
+    }
+
+    /// Ends a connection with other addresses than these, which the file must have. The helper then connects as the file says.
+    fn disconnect_unless(&self, own: SocketAddr, peer: SocketAddr) -> Result<(), DeviceError> {
+        let Some(running) = self.running()? else { return Ok(()) };
+        // An address is shown as two words: its family, and the rest.
+        let address_of = |host| running.setting_in(host, "address");
+        let (Some(running_own), Some(running_peer)) =
+            (address_of("_this_host"), address_of("_remote_host"))
+        else {
+            return Ok(());
+        };
+        if running_own.ends_with(&[own.to_string()]) && running_peer.ends_with(&[peer.to_string()])
+        {
+            return Ok(());
+        }
+        run(
+            "drbdsetup",
+            &["disconnect", &running_own.join(":"), &running_peer.join(":"), "--force"],
+        )
+    }
+}
