@@ -223,15 +223,7 @@ pub fn run(command: DomainCommand) -> CommandResult {
 
 /// Uploads a keytab, waits briefly until the nodes use its keys, and prints the membership.
 async fn upload_keytab(client: &mut AdminClient, request: pb::PutKeytabRequest) -> CommandResult {
-    let drop_old_keys = request.drop_old_keys;
     client.put_keytab(request).await?;
-    // A node of an older version ignores the option, and does not report this field.
-    if drop_old_keys && !client.status().await?.in_domain {
-        bail!(
-            "the new keys are in use, but the old ones were not dropped: this node runs an older \
-                    program. Update every node, and run this again"
-        );
-    }
     let deadline = Instant::now() + KEYTAB_ACTIVATION_TIMEOUT;
     let mut status = client.domain_status().await?;
     while !status.troubles.is_empty() && Instant::now() < deadline {
@@ -273,15 +265,8 @@ async fn change_password(client: &mut AdminClient, take_over_account: bool) -> C
 }
 
 async fn set_rules(client: &mut AdminClient, request: pb::SetDomainRulesRequest) -> CommandResult {
-    let password_days = request.password_days;
     let concerns_logons = request.ntlm.is_some() || request.administrators.is_some();
     client.set_domain_rules(request).await?;
-    // A node of an older version ignores the field.
-    if let Some(days) = password_days
-        && client.domain_status().await?.password_days != days
-    {
-        bail!("--password-days was not set: this node runs an older program. Update every node");
-    }
     print_success(if concerns_logons {
         "Changed. It applies from the next logon."
     } else {

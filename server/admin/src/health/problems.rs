@@ -176,7 +176,9 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
             "No node serves the floating address {address}. `holdfast address list` shows why."
         ),
     }));
-    problems.extend(status.outdated_nodes.iter().map(|node| Problem { topic: Topic::Update(*node),
+    let outdated = status.outdated_nodes.iter().filter(|_| !waits_for_update(status));
+    problems.extend(outdated.map(|node| Problem {
+        topic: Topic::Update(*node),
         urgency: Urgency::Risk,
         finding: format!("node {node} runs an older program than others"),
         advice: format!(

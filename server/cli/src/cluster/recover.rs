@@ -12,7 +12,6 @@ use holdfast_cluster::ports::{Clock, RandomSource};
 use holdfast_cluster::raft::SurvivingNode;
 use holdfast_cluster::raft::startup::recovery::RecoveryError;
 use holdfast_cluster::state::{ClusterState, MovingVolume};
-use holdfast_cluster::version;
 use holdfast_host::audit::{self, AuditKind};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, DataDirectoryLock, chown_to_directory_owner};
@@ -168,14 +167,6 @@ fn describe_data(state: &ClusterState) -> &'static str {
     if !state.moving_volumes().any(MovingVolume::is_replicated) {
         return "Data in files is kept.";
     }
-    match state.version() >= version::VOLUME_GENERATIONS {
-        true => {
-            "This log cannot tell whether this host's DRBD copy has the newest files. The copy is served only after DRBD \
-             has compared it with the other one, or after `holdfast volume force`."
-        }
-        false => {
-            "THIS HOST'S DRBD COPY IS SERVED, EVEN IF IT IS OUT OF DATE, and the other one is overwritten when its host \
-             returns. Run this only on the host that had the volume last."
-        }
-    }
+    "This log cannot tell whether this host's DRBD copy has the newest files. The copy is served only after DRBD has \
+     compared it with the other one, or after `holdfast volume force`."
 }

@@ -206,7 +206,7 @@ async fn examine_through_node(
     let status = client.status().await?;
     findings.extend(health::examine_voters(&status, HostClock.wall()));
     findings.extend(status.moving_volumes.iter().map(devices::evaluate_ownership));
-    // An older node does not support the request.
+    // Without a quorum there is no answer, which the other findings explain.
     if let Ok(domain) = client.domain_status().await
         && !domain.realm.is_empty()
     {

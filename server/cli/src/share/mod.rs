@@ -333,7 +333,6 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
         quota::remedy(error, &arguments.node, &share).await?;
         put_new_share(&mut client, &share, may_omit_links).await?;
     }
-    verify_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
     if quota::limit_of(&share).is_some() {
         enforce_limit(&mut client, &arguments.node, &share).await?;
@@ -436,7 +435,6 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
         quota::remedy(error, &node, &share).await?;
         client.put_share(pb::Put::Change, share.clone()).await?;
     }
-    verify_options(&mut client, &share).await?;
     if names_limit {
         enforce_limit(&mut client, &node, &share).await?;
     }
@@ -457,29 +455,6 @@ async fn enforce_limit(
         eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
     }
     Ok(())
-}
-
-/// Reports options that have no effect. A node of an earlier release ignores the fields that it does not know, and reports success.
-async fn verify_options(client: &mut AdminClient, requested: &pb::Share) -> CommandResult {
-    let options = [host_options::describe(requested), policy_options::describe(requested)].concat();
-    if options.is_empty() {
-        return Ok(());
-    }
-    let shares = client.shares().await?;
-    let stored = shares.iter().find(|share| share.name == requested.name);
-    // The node normalizes networks, so the text of a policy may differ. A node that returns a policy has stored all of it.
-    let is_stored = |stored: &pb::Share| {
-        host_options::describe(stored) == host_options::describe(requested)
-            && (stored.policy.is_some() || policy_options::describe(requested).is_empty())
-    };
-    if stored.is_some_and(is_stored) {
-        return Ok(());
-    }
-    Err(anyhow!(
-        "share \"{}\" is stored without {}. Update and restart all nodes, then use `holdfast share set`",
-        requested.name,
-        options.join(", ")
-    ))
 }
 
 const COLUMNS: TableColumns<'static, pb::Share> = &[

@@ -169,17 +169,12 @@ fn format_blocked_directories(status: &pb::StatusReply) -> String {
 fn format_versions(status: &pb::StatusReply) -> String {
     let mut nodes_by_program: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for node in &status.nodes {
-        // Before 0.5.0, an arbiter does not list its own program among the nodes.
-        let (version, commit, machine_version) = match node.id == status.node && status.arbiter {
-            true => (&status.program, &status.commit, status.machine_version),
-            false => (&node.program, &node.commit, node.machine_version),
-        };
-        let program = match (version.as_str(), machine_version) {
-            // Nor does such an arbiter report its program to others.
-            ("", 1..) if node.is_arbiter() => format!("state machine {machine_version}"),
+        let program = match (node.program.as_str(), node.machine_version) {
             ("", _) => continue,
-            (_, 0) => version.clone(),
-            _ => build_info::describe(version, commit, machine_version),
+            (_, 0) => node.program.clone(),
+            (version, machine_version) => {
+                build_info::describe(version, &node.commit, machine_version)
+            }
         };
         nodes_by_program.entry(program).or_default().push(node.id.to_string());
     }

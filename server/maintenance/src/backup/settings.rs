@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_system::duration::{format_interval, parse_interval};
@@ -175,11 +175,6 @@ fn ssh_keygen(arguments: &[&str]) -> anyhow::Result<String> {
 pub fn set(arguments: &SetBackupArguments) -> CommandResult {
     let SetBackupArguments { target, every, recovery_key, yes, volume } = arguments;
     let context = volume.open()?;
-    if !context.status.outdated_nodes.is_empty() {
-        bail!(
-            "older nodes would copy the backup's snapshots into their own: update all nodes first"
-        );
-    }
     let _lock = context.volume.take_lock_over()?;
     let directory = BackupDirectory::open(&context.volume.root)?;
     let present = directory.settings()?.map(|settings| settings.recipient);
