@@ -125,41 +125,33 @@ pub struct HelperDevice {
     pub host: usize,
 }
 
-impl HelperDevice {
-    fn request<T: Send + 'static, E: From<DeviceError> + Send + 'static>(
-        &self,
-        serve: impl AsyncFnOnce(Rc<Helper>) -> Result<T, E> + 'static,
-    ) -> impl Future<Output = Result<T, E>> + Send {
-        request(self.host, async |helper| {
-            helper.volume.note_request();
-            serve(helper).await
-        })
-    }
-}
-
 #[async_trait]
 impl VolumeDevice for HelperDevice {
     async fn inspect(&self) -> Result<DeviceStatus, DeviceError> {
-        self.request(Helper::inspect).await
+        request(self.host, Helper::inspect).await
     }
 
     async fn heartbeat(&self) -> Result<(), DeviceError> {
         if !world::with(|world| world.follows(Rule::NodeSendsHeartbeats)) {
             return Ok(());
         }
-        self.request(async |_| Ok(())).await
+        request(self.host, async |helper| {
+            helper.volume.note_heartbeat();
+            Ok(())
+        })
+        .await
     }
 
     async fn attach(&self, grant: VolumeGrant) -> Result<(), AttachError> {
         let attach = move |volume: &Volume| volume.attach(grant);
-        let result = self.request(async move |helper| helper.in_thread(attach).await).await;
+        let result = request(self.host, async move |helper| helper.in_thread(attach).await).await;
         trace_failure("the attach", &result);
         result
     }
 
     async fn detach(&self, mode: DetachMode) -> Result<(), DeviceError> {
         let detach = move |volume: &Volume| volume.detach(mode);
-        let result = self.request(async move |helper| helper.in_thread(detach).await).await;
+        let result = request(self.host, async move |helper| helper.in_thread(detach).await).await;
         trace_failure("the detach", &result);
         result
     }
@@ -167,11 +159,11 @@ impl VolumeDevice for HelperDevice {
     async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
         let policy = world::with(|world| world.effective_policy(self.host, policy));
         let reconnect = move |volume: &Volume| volume.reconnect(policy);
-        self.request(async move |helper| helper.in_thread(reconnect).await).await
+        request(self.host, async move |helper| helper.in_thread(reconnect).await).await
     }
 
     async fn next_query(&self) -> Result<OwnershipQuery, DeviceError> {
-        self.request(async |helper| Ok(helper.volume.queries.next().await)).await
+        request(self.host, async |helper| Ok(helper.volume.queries.next().await)).await
     }
 
     async fn answer(
@@ -179,7 +171,7 @@ impl VolumeDevice for HelperDevice {
         query: OwnershipQuery,
         answer: OwnershipAnswer,
     ) -> Result<(), DeviceError> {
-        self.request(async move |helper| {
+        request(self.host, async move |helper| {
             helper.volume.queries.answer(query, answer);
             Ok(())
         })

@@ -191,15 +191,14 @@ impl Helper {
             };
         };
         let volume = &served.volume;
-        // `holdfast doctor` tests the fence without a node.
-        if operation != Operation::TestFence {
-            volume.note_request();
-        }
         if matches!(operation, Operation::Heartbeat | Operation::NextQuery) {
             served.note_node(stream.peer_cred()?.pid());
         }
         match operation {
-            Operation::Heartbeat => protocol::send(stream, &Ok::<(), DeviceError>(())).await,
+            Operation::Heartbeat => {
+                volume.note_heartbeat();
+                protocol::send(stream, &Ok::<(), DeviceError>(())).await
+            }
             Operation::Inspect => reply_unless_closed(stream, served.inspect()).await,
             Operation::Attach(grant) => {
                 reply(stream, served.change(move |it| it.attach(grant))).await

@@ -18,8 +18,6 @@ const NODE_SILENCE_LIMIT: Duration = Duration::from_secs(5);
 /// The last part of that limit, which counts from the round that has noticed the silence. A helper that was held up itself
 /// thus reads the waiting heartbeats first.
 const SILENCE_CONFIRMATION: Duration = Duration::from_secs(1);
-/// A node of release 0.4 is silent while it waits for an attach. It gets this long to answer the query.
-const ANSWER_GRACE: Duration = Duration::from_secs(1);
 /// Suspended I/O without a query means that DRBD's handler was refused, has died, or was given up by drbdadm.
 const UNASKED_LIMIT: Duration = Duration::from_secs(3);
 
@@ -31,7 +29,7 @@ pub struct Review {
 
 #[derive(Clone, Copy)]
 pub struct Activity {
-    last_request: Instant,
+    last_heartbeat: Instant,
     /// When a round first found the node nearly silent for long enough.
     silence_noticed: Option<Instant>,
     last_pending_query: Instant,
@@ -49,7 +47,7 @@ enum Remedy {
 impl Activity {
     pub fn new(now: Instant) -> Activity {
         Activity {
-            last_request: now,
+            last_heartbeat: now,
             silence_noticed: None,
             last_pending_query: now,
             suspended_since: None,
@@ -60,15 +58,15 @@ impl Activity {
         self.suspended_since = is_suspended.then(|| self.suspended_since.unwrap_or(now));
     }
 
-    fn note_request(&mut self, now: Instant) {
-        (self.last_request, self.silence_noticed) = (now, None);
+    fn note_heartbeat(&mut self, now: Instant) {
+        (self.last_heartbeat, self.silence_noticed) = (now, None);
     }
 
     fn note_round(&mut self, has_pending_query: bool, now: Instant) {
         if has_pending_query {
             self.last_pending_query = now;
         }
-        if now - self.last_request >= NODE_SILENCE_LIMIT - SILENCE_CONFIRMATION {
+        if now - self.last_heartbeat >= NODE_SILENCE_LIMIT - SILENCE_CONFIRMATION {
             self.silence_noticed.get_or_insert(now);
         }
     }
@@ -80,7 +78,7 @@ impl Activity {
             return Remedy::Abandon { reason: "the mount was being abandoned already" };
         }
         let is_silent = self.silence_noticed.is_some_and(|it| round - it >= SILENCE_CONFIRMATION);
-        if is_silent && round - suspended_since >= ANSWER_GRACE {
+        if is_silent {
             return Remedy::Abandon { reason: "the node's heartbeats have stopped" };
         }
         let is_unasked = round - suspended_since.max(self.last_pending_query) >= UNASKED_LIMIT;
@@ -89,13 +87,12 @@ impl Activity {
 }
 
 impl Volume {
-    /// Every request counts as a heartbeat, because a node of release 0.4 sends none.
-    pub fn note_request(&self) {
-        self.activity.lock().note_request(self.host.now());
+    pub fn note_heartbeat(&self) {
+        self.activity.lock().note_heartbeat(self.host.now());
     }
 
     pub fn is_node_silent(&self) -> bool {
-        self.host.now() - self.activity.lock().last_request >= NODE_SILENCE_LIMIT
+        self.host.now() - self.activity.lock().last_heartbeat >= NODE_SILENCE_LIMIT
     }
 
     /// True if this host has the device, and its I/O waits for the helper.
@@ -195,7 +192,7 @@ mod tests {
         (0..900).find_map(|second| {
             let now = start + Duration::from_secs(second);
             if second <= heartbeats_until {
-                activity.note_request(now);
+                activity.note_heartbeat(now);
             }
             activity.note_round(second <= query_until, now);
             Some((second, activity.remedy(Phase::Mounted, now))).filter(|it| it.1 != Remedy::Wait)

@@ -228,7 +228,7 @@ async fn a_suspension_without_a_handler_ends_as_the_log_says() {
         let volume = open_mounted(&directory, &driver);
         *driver.is_suspended.lock() = true;
         while volume.queries.oldest().is_none() {
-            volume.note_request();
+            volume.note_heartbeat();
             volume.end_stuck_suspension().unwrap();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
