@@ -16,6 +16,7 @@ use holdfast_host::own_address::{
     DISTANT_ADDRESS, is_address_of_this_host, source_address_towards,
 };
 use holdfast_host::random::HostRandom;
+use holdfast_mounter::drbd::creation::RESOURCE_NAME;
 use holdfast_terminal::argument_values::parse_cluster_name;
 use holdfast_terminal::confirmation::ask;
 use holdfast_terminal::node_account::NodeAccount;
@@ -23,9 +24,9 @@ use serde::{Deserialize, Serialize};
 
 use super::fence_choice::{FenceChoice, FenceOptions};
 use super::plan::{ClusterPlan, DATA_DIRECTORY, PlannedHost, host_name};
+use super::root_service;
 use super::storage::StorageKind;
 use super::storage_choice::{StorageChoice, StorageOptions, parse_absolute_path};
-use super::{mirror, root_service};
 
 pub const DEFAULT_AUTHORITY: &str = "/root/authority";
 /// With fewer nodes, the loss of one ends the quorum.
@@ -86,7 +87,7 @@ impl SetupChoices {
         let has_two_servers = storage_hosts.len() == 2;
         let (volume, fence, mirror) = match self.storage.choose(&self.fence)? {
             StorageChoice::NewMirror(plan) => {
-                let resource = FenceChoice::Drbd(mirror::RESOURCE_NAME.to_owned());
+                let resource = FenceChoice::Drbd(RESOURCE_NAME.to_owned());
                 (self.storage.mount_point(), resource, Some(plan))
             }
             StorageChoice::Device(device) => (self.storage.mount_point(), device, None),

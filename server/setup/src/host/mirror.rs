@@ -5,32 +5,17 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use holdfast_admin::drill::MIRROR_PORT;
-pub use holdfast_mounter::drbd::creation::RESOURCE_NAME;
 use holdfast_mounter::drbd::creation::{self, DEVICE, NewCopy, RESOURCE};
 use holdfast_mounter::drbd::{MirrorEnds, SIGNATURE_KIND};
 use holdfast_system::program::{Program, locate};
 use holdfast_system::size::format_bytes;
 use holdfast_terminal::CommandResult;
-use holdfast_terminal::confirmation::ask;
 use holdfast_terminal::node_account::NodeAccount;
 
-use super::mirror_plan::MirrorPlan;
+use super::mirror_plan::{MirrorPlan, ask_for_disk};
 use super::plan::{ClusterPlan, host_name};
 use super::record::SetupRecord;
 use crate::empty_disk::{Disk, Signature};
-
-/// Asks for an empty disk of this host. None without a terminal.
-pub fn ask_for_disk() -> anyhow::Result<Option<String>> {
-    let empty = Disk::find_empty()?;
-    let listing: String = empty.iter().map(|disk| format!("  {disk}\n")).collect();
-    let proposal = empty.first().filter(|_| empty.len() == 1).map(Disk::path);
-    let question = format!("{listing}Empty disk of this host, which will be formatted");
-    ask(&question, proposal, |path| {
-        let disk = Disk::at(path)?;
-        disk.check_unused()?;
-        disk.check_blank(|_| false).map(|()| path.to_owned())
-    })
-}
 
 /// This host's half of a new mirror, whose checks have passed.
 pub struct MirrorHalf {

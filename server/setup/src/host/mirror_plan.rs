@@ -1,4 +1,4 @@
-//! What the two servers of a new mirror must agree on, and the file system that it gets.
+//! What the two servers of a new mirror must agree on: the disk of the first, and the file system.
 
 use std::fmt;
 
@@ -9,6 +9,7 @@ use holdfast_mounter::drbd::creation::{self, DEVICE, RESOURCE};
 use holdfast_mounter::drbd::{MirrorEnds, disk_bytes_for};
 use holdfast_system::program::Program;
 use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::ask;
 use serde::{Deserialize, Serialize};
 
 use crate::empty_disk::Disk;
@@ -97,6 +98,19 @@ impl MirrorPlan {
     pub fn mount_options(&self) -> Option<&'static str> {
         (self.file_system == FileSystem::Xfs).then_some("prjquota")
     }
+}
+
+/// Asks for an empty disk of this host. None without a terminal.
+pub fn ask_for_disk() -> anyhow::Result<Option<String>> {
+    let empty = Disk::find_empty()?;
+    let listing: String = empty.iter().map(|disk| format!("  {disk}\n")).collect();
+    let proposal = empty.first().filter(|_| empty.len() == 1).map(Disk::path);
+    let question = format!("{listing}Empty disk of this host, which will be formatted");
+    ask(&question, proposal, |path| {
+        let disk = Disk::at(path)?;
+        disk.check_unused()?;
+        disk.check_blank(|_| false).map(|()| path.to_owned())
+    })
 }
 
 #[cfg(test)]

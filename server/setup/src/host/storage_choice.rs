@@ -4,13 +4,13 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ValueEnum};
+use holdfast_mounter::drbd::creation::RESOURCE_NAME;
 use holdfast_system::mounts::MountTable;
 use holdfast_terminal::confirmation::ask;
 use serde::{Deserialize, Serialize};
 
 use super::fence_choice::{FenceChoice, FenceOptions};
-use super::mirror;
-use super::mirror_plan::{FileSystem, MirrorPlan};
+use super::mirror_plan::{FileSystem, MirrorPlan, ask_for_disk};
 use super::storage::{self, DEFAULT_VOLUME, StorageKind};
 
 const SETUP_QUESTION: &str = "Where will the files be? See docs/choose.md.\n  \
@@ -79,12 +79,10 @@ impl StorageOptions {
         let device = |choice: Option<FenceChoice>| choice.map(StorageChoice::Device);
         Ok(match ask::<u8>(SETUP_QUESTION, Some("1"), parse_number)? {
             None => None,
-            Some(1) => mirror::ask_for_disk()?.map(|disk| self.new_mirror(disk)).transpose()?,
-            Some(2) => {
-                device(ask("Name of the DRBD resource", Some(mirror::RESOURCE_NAME), |name| {
-                    Ok(FenceChoice::Drbd(name.to_owned()))
-                })?)
-            }
+            Some(1) => ask_for_disk()?.map(|disk| self.new_mirror(disk)).transpose()?,
+            Some(2) => device(ask("Name of the DRBD resource", Some(RESOURCE_NAME), |name| {
+                Ok(FenceChoice::Drbd(name.to_owned()))
+            })?),
             Some(3) => device(ask("Path of the shared disk, in /dev/disk/by-id", None, |path| {
                 if !path.starts_with("/dev/") || !Path::new(path).exists() {
                     bail!("this host has no such device");
