@@ -252,7 +252,7 @@ impl SurvivingNode {
             dry_run.submit(ClusterCommand::RemoveNode { node: other })?;
         }
         if is_outdated {
-            dry_run.submit(ClusterCommand::ActivateVersion { version: version::NEWEST })?;
+            dry_run.activate_newest_version()?;
         }
         for (&volume, &guid) in volume_ids {
             dry_run.submit(ClusterCommand::RecordVolumeGuid { volume, guid, replace: true })?;
@@ -293,9 +293,24 @@ impl DryRun<'_> {
         self.submit(ClusterCommand::FenceNode { incarnation, proof, volumes: Vec::new() })
     }
 
+    /// Only an incarnation may activate a version, so this must follow the node's join.
+    fn activate_newest_version(&mut self) -> Result<(), RecoveryError> {
+        let node = self.node;
+        let incarnation = self.state.node(node).ok_or(RecoveryError::NoServer(node))?.incarnation;
+        let command = ClusterCommand::ActivateVersion { version: version::NEWEST };
+        self.submit_as(SubmitId { node, incarnation, sequence: 1 }, command)
+    }
+
     fn submit(&mut self, command: ClusterCommand) -> Result<(), RecoveryError> {
         let sequence = self.random.next_u64() >> 1;
-        let submit = SubmitId { node: self.node, incarnation: Incarnation(0), sequence };
+        self.submit_as(SubmitId { node: self.node, incarnation: Incarnation(0), sequence }, command)
+    }
+
+    fn submit_as(
+        &mut self,
+        submit: SubmitId,
+        command: ClusterCommand,
+    ) -> Result<(), RecoveryError> {
         let entry = StateEntry { elapsed_nanos: 0, submit, command: command.into() };
         if let Outcome::Refused(refusal) = self.state.apply(self.next_index, &entry).outcome {
             return Err(RecoveryError::Refused(format!("{refusal:?} for {:?}", entry.command)));
