@@ -14,7 +14,7 @@ use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::kv::{DiskStore, KeyValueStore};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::raft::{
-    ClusterMember, DataDirectoryRecord, MemberPorts, StartError, StartedMember,
+    ClusterMember, DataDirectoryRecord, MemberPorts, StartError, StartedMember, version_barrier,
 };
 use holdfast_cluster::version;
 use holdfast_proto::types::NodeId;
@@ -147,5 +147,18 @@ async fn a_new_cluster_has_the_version_of_its_oldest_running_founder() {
     }
     for started in founders {
         started.node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_does_not_serve_beside_a_program_before_the_version_barrier() {
+    let addresses = addresses();
+    let start = |node, version| first_start_with_version(node, &[1, 2, 3], &addresses, version);
+    let updated = timeout(Duration::from_secs(3), start(1, version::NEWEST));
+    tokio::select! {
+        biased;
+        // The founder goes on waiting, or has joined before it learned of the older program.
+        waited = updated => assert!(matches!(waited, Err(_) | Ok(Err(StartError::OlderMember(NodeId(2)))))),
+        _ = start(2, version_barrier::OLDEST_SERVED - 1) => panic!("a node serves below the barrier"),
     }
 }

@@ -197,16 +197,17 @@ impl MembershipView {
             !other.has_ended()
                 && other.identity.supported_version() >= version_barrier::OLDEST_SERVED
         };
+        let NodeId(id) = node;
         let progress = if !self.state.nodes().any(has_joined) {
             format!(
-                "node {node} does not vote any more, and no updated node has joined yet: see `holdfast status`"
+                "node {id} does not vote any more, and no updated node has joined yet: see `holdfast status`"
             )
         } else if !record.has_ended() {
             format!(
-                "node {node} is not fenced yet. If its host is off, run `holdfast node fence {node} --yes --confirm-off`"
+                "node {id} is not fenced yet. If its host is off, run `holdfast node fence {id} --yes --confirm-off`"
             )
         } else if self.check_drained(node).is_err() {
-            format!("the sessions of node {node} are ending")
+            format!("the sessions of node {id} are ending")
         } else {
             return None;
         };

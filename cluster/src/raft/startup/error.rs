@@ -53,8 +53,8 @@ pub enum StartError {
     #[error("the cluster refuses this node: {0}")]
     Rejected(String),
     #[error(
-        "node {0} has returned with a release before 0.5.0 while the cluster was being updated. Update it, and start \
-         this node again"
+        "node {} has returned with a release before 0.5.0 while the cluster was being updated. Update it, and start \
+         this node again", .0.0
     )]
     OlderMember(NodeId),
     #[error("the cluster refuses the join: {0:?}")]

@@ -309,7 +309,7 @@ fn at_the_version_barrier_an_absent_member_loses_its_vote_before_it_is_removed()
     assert_eq!(step(&state, true), MembershipAction::Demote { node: NodeId(3) });
     assert!(waits_for(&state, "no updated node has joined"));
     join(&mut state, 1, version::NEWEST);
-    assert!(waits_for(&state, "--confirm-off"));
+    assert!(waits_for(&state, "`holdfast node fence 3 --yes --confirm-off`"));
     leave(&mut state, 3);
     assert_eq!(step(&state, false), MembershipAction::Retire { old: NodeId(3), new: None });
 }
