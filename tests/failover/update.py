@@ -1,11 +1,10 @@
-"""What clients notice while a cluster of an older Holdfast is updated, one node after the other: nothing.
+"""What clients notice while a cluster of the previous release is updated, one node after the other: only pauses.
 
 Clients write without a stop through persistent opens with locks, and others open and close files. Each node is
-stopped in order and started as the program to be judged (HOLDFAST_BIN, or this clone's release build). What
-only that knows is refused until all nodes are updated, and begins by itself then; after that, the older program
-is turned away. With root, a Linux kernel writes to a mount meanwhile. Sessions that sign with AES-GMAC continue
-with AES-CMAC. After the first release, nodes hold delegations when the update begins, and file ids stay the same.
-From 0.4.0 on, a second cluster first loses a leader of each program while versions are mixed, and nodes go back to the older one.
+stopped in order and started as the program to be judged (HOLDFAST_BIN, or this clone's release build). The new version
+of the state machine begins by itself once all nodes are updated; after that, the older program is turned away. With
+root, a Linux kernel writes to a mount meanwhile. Nodes hold delegations when the update begins, and file ids stay the
+same. A second cluster first loses a leader of each program while versions are mixed, and nodes go back to the older one.
 """
 import argparse
 import contextlib
@@ -13,7 +12,6 @@ import json
 import os
 import pathlib
 import signal
-import subprocess
 import sys
 import time
 
@@ -24,7 +22,6 @@ from devcluster import DevCluster, binary
 from drain import holdfast
 from membership import Load, Members, Reopener, refused, until
 from runner import check, new_client
-from smbprotocol.connection import SigningAlgorithms
 from update_clients import LOG_DELEGATIONS, DelegatedOpen, KernelMount, file_ids
 from update_failovers import fail_over_between
 
@@ -33,8 +30,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "linux_clie
 from linux_client import lacks
 from mounts import enter_own_network
 
-# The state machine version of each release, by its commit.
-VERSIONS = {"85730b2": 3, "85973d1f": 8, "ee82748e": 22, "7f5044a8": 23, "7b92eb78": 24}
+# The state machine version of the previous release.
+OLD_VERSION = 24
 
 
 def is_alive(pid):
@@ -57,16 +54,11 @@ def files_away(cluster):
     return [file["id"] for file in shown if file["node"] is None]
 
 
-def signing_algorithms(load):
-    return {writer.client.connection.signing_algorithm_id for writer in load.writers}
-
-
-def update(cluster, members, load, mount, delegated, version):
+def update(cluster, members, load, mount, delegated):
     away = new_client(cluster, 2)
     if not away.open("away.dat", lease=0).is_persistent():
         raise AssertionError("the open is not persistent")
     away.drop()
-    new_setting = ("share", "set", cluster.share, "--delete-forbidden-names", "--node-dir", cluster.node_dir(1))
     for node in range(1, cluster.count + 1):
         load.begin()
         stop(cluster, node)
@@ -75,17 +67,14 @@ def update(cluster, members, load, mount, delegated, version):
         time.sleep(1.0)
         if mount:
             mount.wait_for_progress()
-        if delegated and node == 1:
+        if node == 1:
             delegated[0].check_excludes_others(node)
         print(f"node {node} updated; {load.told()}", flush=True)
         if node < cluster.count:
             left = list(range(node + 1, cluster.count + 1))
             until("older nodes are named", lambda: members.status(1)["outdated_nodes"] == left)  # noqa: B023
             active = members.status(1)["active_state_machine_version"]
-            check(active == version, f"state machine {active} is active while nodes {left} are older")
-            # The setting came with version 23.
-            if version < 23:
-                refused("run an older version", *new_setting)
+            check(active == OLD_VERSION, f"state machine {active} is active while nodes {left} are older")
     until("no node is older", lambda: members.status(1)["outdated_nodes"] == [])
     newest = members.status(1)["state_machine_version"]
     until("the new version begins", lambda: members.status(1)["active_state_machine_version"] == newest)
@@ -93,19 +82,10 @@ def update(cluster, members, load, mount, delegated, version):
     if len(waiting) != 1 + len(delegated):
         raise AssertionError(f"{waiting} wait for their clients")
 
-    def is_set():
-        words = [str(part) for part in (binary(), *new_setting)]
-        return subprocess.run(words, check=False, capture_output=True, timeout=60).returncode == 0
-
-    until("what is new is done", is_set)
-    mark = cluster.dir / "cluster" / "volume" / ".holdfast" / "volume"
-    until("the volume gets its mark", mark.exists)
-
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--old", type=pathlib.Path, required=True, help="the older program")
-    parser.add_argument("--release", choices=VERSIONS, required=True, help="its commit")
+    parser.add_argument("--old", type=pathlib.Path, required=True, help="the program of the previous release")
     parser.add_argument("--clients", type=int, default=3)
     arguments = parser.parse_args()
     # Its own node goes: a persistent open whose answer was lost would keep the next one out.
@@ -115,44 +95,36 @@ def main():
         print(f"left out: the kernel mount, because {lacking}")
     else:
         enter_own_network()
-    version = VERSIONS[arguments.release]
-    if version >= 23:
-        os.environ["HOLDFAST_BIN"] = old
-        with DevCluster(extra=["--no-respawn"]) as cluster:
-            os.environ["HOLDFAST_BIN"] = new
-            fail_over_between(cluster, old, new, version, arguments.clients)
+    os.environ["HOLDFAST_BIN"] = old
+    with DevCluster(extra=["--no-respawn"]) as cluster:
+        os.environ["HOLDFAST_BIN"] = new
+        fail_over_between(cluster, old, new, OLD_VERSION, arguments.clients)
     os.environ["HOLDFAST_BIN"] = old
     os.environ["HOLDFAST_LOG"] = LOG_DELEGATIONS
     with DevCluster(extra=["--no-respawn"]) as cluster, contextlib.ExitStack() as mounts:
         os.environ["HOLDFAST_BIN"] = new
         members = Members(cluster)
         try:
-            # The first release has no delegations, and other file ids.
-            first = arguments.release == "85730b2"
-            algorithm = SigningAlgorithms.AES_CMAC if version >= 22 else SigningAlgorithms.AES_GMAC
-            mount = None if lacking else mounts.enter_context(KernelMount(cluster, 2, ids_change=first))
+            mount = None if lacking else mounts.enter_context(KernelMount(cluster, 2))
             if mount:
                 mount.wait_for_progress()
             load = Load(cluster, arguments.clients, [[1, 2, 3], [2, 3, 1], [3, 1, 2]], opener=1)
-            check(signing_algorithms(load) == {algorithm}, "the older program signs with another algorithm")
             names = ["", "closed.dat", "drain0.dat"]
             ids = file_ids(cluster, 1, names)
-            delegated = [] if first else [DelegatedOpen(cluster, node) for node in (2, 3)]
-            update(cluster, members, load, mount, delegated, version)
+            delegated = [DelegatedOpen(cluster, node) for node in (2, 3)]
+            update(cluster, members, load, mount, delegated)
             for held in delegated:
                 held.check_reconnects(1)
             for node in range(1, cluster.count + 1):
-                check(first or file_ids(cluster, node, names) == ids, f"node {node} reports other file ids")
+                check(file_ids(cluster, node, names) == ids, f"node {node} reports other file ids")
             if mount:
                 mount.finish()
-            check(signing_algorithms(load) == {SigningAlgorithms.AES_CMAC}, "a session still signs with AES-GMAC")
             written = load.end(asked=2)
             print(f"{written} blocks written, none lost; what is new has begun")
             members.running[3].terminate()
             members.running[3].wait(30)
             os.environ["HOLDFAST_BIN"] = old
-            # What the released programs say of a node's folder that a newer one has used.
-            refused("operation not supported" if first else "has to be updated", "serve", "--config", members.settings(3))
+            refused("has to be updated", "serve", "--config", members.settings(3))
             print("the older program is turned away")
         finally:
             members.stop()

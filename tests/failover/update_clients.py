@@ -16,22 +16,21 @@ from smbprotocol.create_contexts import CreateContextName, SMB2CreateContextRequ
 from smbprotocol.open import CreateOptions, ImpersonationLevel, Open
 
 # With this value of HOLDFAST_LOG, a node logs each delegation that it asks for.
-LOG_DELEGATIONS = "info,holdfast_cluster::raft::deciding=debug,holdfast_cluster::delegation=debug"
-DELEGATION_REQUESTED = re.compile("asked to decide alone|requested the delegation of a directory")
+LOG_DELEGATIONS = "info,holdfast_cluster::delegation=debug"
+DELEGATION_REQUESTED = re.compile("requested the delegation of a directory")
 PLAIN_OPEN = {"persistent": False, "durable": False, "lease": 0}
 
 
 class KernelMount(LinuxClient):
     """A Linux kernel that appends to open files through one node, as long as the block lasts."""
 
-    def __init__(self, cluster: DevCluster, node: int, ids_change: bool) -> None:
+    def __init__(self, cluster: DevCluster, node: int) -> None:
         account = f"username={cluster.user},password={cluster.password}"
         super().__init__(
             sys.executable,
             ROOT / "tests" / "linux_client" / "appender.py",
             f"//{cluster.address(node)}/{cluster.share}",
             f"port={cluster.port},vers=3.1.1,hard,persistenthandles,{account}",
-            *(["--ids-change"] if ids_change else []),
         )
 
     def lines(self) -> int:

@@ -4,7 +4,7 @@ Each command is looked up in the manual before it runs on a host, so that the pa
 The short form installs what is in this clone on hosts whose file system is this machine's. With `--package`, the package
 is installed with apt in a clean Debian below `--debian` (made by debootstrap), and the day goes on: a node is replaced,
 most nodes are lost for good, then all, and a new cluster takes files and settings over. With `--old`, the cluster begins with
-the program of the first release, and is updated while clients work. Takes root.
+the program of the first release, and is updated with all nodes stopped. Takes root.
 """
 import argparse
 import os
@@ -118,23 +118,23 @@ class Day:
 
     def update(self):
         """docs/administration.md, Change to the package"""
-        clients = update.BusyClients(FLOATING)
-        for host in self.site.hosts.values():
+        hosts = self.site.hosts.values()
+        for host in hosts:
             self.install(host)
             manual("administration.md", "systemctl disable --now holdfast")
             host.stop()
+        for host in hosts:
             by("administration.md", host, "rm /etc/systemd/system/holdfast.service /usr/local/bin/holdfast")
             by("administration.md", host, "mv /etc/holdfast/node.toml /etc/holdfast/holdfast.toml")
             manual("administration.md", "systemctl enable --now --no-block holdfast")
             host.start()
+        for host in hosts:
             host.service.wait()
-            if not self.reads(FLOATING):
-                raise AssertionError("a client cannot read")
-        told = clients.end()
+        until("a client reads", lambda: self.reads(FLOATING))
         for what, name in (("user", "jane"), ("share", "projects"), ("address", FLOATING)):
             if name not in host.run(f"holdfast {what} list").stdout:
                 raise AssertionError(f"{name} is lost")
-        said(f"three nodes are updated: {told}")
+        said("three nodes are updated")
 
     def begin_cluster(self):
         """docs/setup.md, First start"""

@@ -1,4 +1,4 @@
-"""A released program on CephFS with a fence command is updated host by host, while a client writes.
+"""A released program on CephFS with a fence command is updated with all nodes stopped. A client keeps its handle.
 
 Each updated host gets an unfence command, by which it then returns from a fence without an administrator. Takes root.
 """
@@ -51,22 +51,20 @@ class ReleasedLab(CephFsLab):
         write_configuration(host, f'[fence]\ncommand = ["{FENCE_PATH}"]\nuse = "command"\n')
 
     def update(self, host):
-        host.stop()
         host.site.program = binary().resolve()
         host.run(f"mount --bind {host.site.program} /usr/bin/holdfast")
         with host.file(CONFIGURATION).open("a") as configuration:
             configuration.write(f'unfence_command = ["{UNFENCE_PATH}"]\n')
-        start_services(host)
-        self.await_health()
 
 
 def check_update(lab):
-    # The client comes back to the first host, so that its handle moves with each update.
-    writer = Writer("updated", [*addresses_from(lab, lab.hosts[0]), lab.hosts[0].address], silence_limit=30)
+    writer = Writer("updated", addresses_from(lab, lab.hosts[0]), silence_limit=30)
     writer.start()
-    for host in lab.hosts:
-        writer.await_writes()
-        lab.update(host)
+    writer.await_writes()
+    for step in (lambda host: host.stop(), lab.update, start_services):
+        for host in lab.hosts:
+            step(host)
+    lab.await_health()
     writer.await_writes()
     writer.finish()
     damage = writer.find_damage(lab.hosts[0].address)

@@ -54,7 +54,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("share", help="//SERVER/SHARE")
     parser.add_argument("options", help="for mount")
-    parser.add_argument("--ids-change", action="store_true", help="mount again in the end, and expect other inodes")
     arguments = parser.parse_args()
     mount = ["mount", "-t", "cifs", arguments.share, str(MOUNT), "-o", arguments.options]
     MOUNT.mkdir()
@@ -68,11 +67,7 @@ def main() -> None:
     lines = append_until_stopped(descriptors)
     for descriptor in descriptors:
         os.close(descriptor)
-    if arguments.ids_change:
-        subprocess.run(["umount", MOUNT], check=True)
-        subprocess.run(mount, check=True)
-    else:
-        assert inode_numbers(directory) == inodes_before, "the inode numbers have changed"
+    assert inode_numbers(directory) == inodes_before, "the inode numbers have changed"
     for path in paths:
         assert path.read_bytes() == b"".join(map(line, range(lines))), f"{path} differs from what was written"
     print(f"kernel mount: {lines} lines in each of {FILES} open files, none lost")

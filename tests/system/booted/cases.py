@@ -45,6 +45,7 @@ OUTAGE = None
 class Start(enum.Enum):
     CLUSTER = "an installed cluster, with a client that writes"
     PREVIOUS_RELEASE = "the same, installed with the last release by its own manual"
+    RELEASE_0_4 = "the same, installed with release 0.4.0"
     EMPTY_DISKS = "hosts that are off"
 
 
@@ -120,6 +121,7 @@ CASES = [
     Case("only copy", "has a new node", "starting", DRBD, stale_copies.only_current_host_gets_new_id, OUTAGE),
     Case("older copy", "is recovered", "starting", DRBD, stale_copies.recovery_on_stale_standby, OUTAGE),
     Case("older copy", "is set up", "starting", DRBD, stale_copies.setup_on_disconnected_pair, start=Start.EMPTY_DISKS),
+    Case("older copy", "is updated", "starting", DRBD, stale_copies.older_copy_is_updated, OUTAGE, Start.RELEASE_0_4),
     Case("second cluster", "is set up", "serving", ISCSI, stale_copies.second_cluster_on_shared_disk),
 
     Case("standby block", "is damaged", "scrubbing", BTRFS, btrfs.standby_block_is_damaged),

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from . import REPOSITORY, timeline
 from .image import RBD_PACKAGES, Image, provide_image
-from .release import Release, build_package, provide_previous_package
+from .release import Release, build_package, provide_released_package
 from .site import Device
 from .template import provide_template
 
@@ -44,10 +44,6 @@ class Lab:
         program = path_from("HOLDFAST_BIN") or self.target / "debug/holdfast"
         return Release.unpack(path_from("BOOTED_PACKAGE") or build_package(program), self.scratch / "release")
 
-    @functools.cached_property
-    def previous_release(self) -> Release:
-        return Release.unpack(provide_previous_package(self.cache), self.scratch / "previous")
-
     @property
     def results(self) -> Path:
         """The directory for the timelines and verdicts of the release under test, on this image."""
@@ -59,9 +55,11 @@ class Lab:
         may_swap = bool(os.environ.get("BOOTED_SWAP"))
         return provide_template(self.cache / device.value, device, self.image, self.release, may_swap)
 
-    def previous_template(self, device: Device) -> Path:
-        directory = self.cache / f"{device.value}-previous"
-        return provide_template(directory, device, self.image, self.previous_release, may_swap=False)
+    def released_template(self, device: Device, commit: str) -> Path:
+        files = self.scratch / f"{device.value}-{commit}"
+        shutil.rmtree(files, ignore_errors=True)
+        release = Release.unpack(provide_released_package(self.cache, commit), files)
+        return provide_template(self.cache / f"{device.value}-{commit}", device, self.image, release, may_swap=False)
 
 
 @contextlib.contextmanager

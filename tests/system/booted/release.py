@@ -11,6 +11,8 @@ from pathlib import Path
 from . import REPOSITORY
 
 PREVIOUS_COMMIT = "7b92eb78"
+# The first release with moving volumes.
+RELEASE_0_4_COMMIT = "7f5044a8"
 CODE_BLOCK = re.compile(r"^```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SETUP_PAGES = "drbd.md shared-disk.md other-devices.md setup.md first-cluster.md hosts.md offsite-backup.md".split()
 
@@ -63,13 +65,13 @@ def build_package(program: Path, source: Path = REPOSITORY) -> Path:
     return Path(output_of(source / "packaging/build-deb", program).splitlines()[-1])
 
 
-def provide_previous_package(cache: Path) -> Path:
-    """The package of the last release, with the units and the manual of its own commit."""
-    package = cache / f"holdfast-{PREVIOUS_COMMIT}.deb"
+def provide_released_package(cache: Path, commit: str) -> Path:
+    """The package of a release, with the units and the manual of its own commit."""
+    package = cache / f"holdfast-{commit}.deb"
     if not package.exists():
-        program = Path(output_of("tests/build-release", PREVIOUS_COMMIT).splitlines()[-1])
+        program = Path(output_of("tests/build-release", commit).splitlines()[-1])
         with tempfile.TemporaryDirectory() as source:
             output_of("git", "clone", "--quiet", "--shared", "--no-checkout", REPOSITORY, source)
-            output_of("git", "-C", source, "checkout", "--quiet", PREVIOUS_COMMIT)
+            output_of("git", "-C", source, "checkout", "--quiet", commit)
             output_of("mv", build_package(program, Path(source)), package)
     return package

@@ -13,6 +13,7 @@ from .installation import (
     DATA_DIRECTORY,
     add_share,
     connect_shared_disk,
+    install_package,
     join_command,
     prepare_member,
     prepare_storage,
@@ -120,6 +121,28 @@ def recovery_on_stale_standby(trial: Trial) -> None:
     owner.attempt("modprobe drbd; drbdadm adjust r0")
     time.sleep(WATCH_SECONDS / 2)
     assert owner.data_disk.contains(newest_block), "the newer copy was discarded"
+
+
+def older_copy_is_updated(trial: Trial) -> None:
+    """All nodes are stopped for an update, and the host with the older copy is the first that returns."""
+
+    def update(host: Host) -> None:
+        install_package(host, trial.release)
+        host.run("systemctl enable --now --no-block holdfast")
+
+    # No host starts the older program when it boots.
+    on_each(trial.site.members, lambda host: host.run("systemctl disable holdfast; sync"))
+    leave_standby_behind(trial)
+    trial.arbiter.run("systemctl stop holdfast")
+    update(trial.arbiter)
+    trial.standby.boot()
+    update(trial.standby)
+    trial.expect_report(time.monotonic(), "waits for the update")
+    expect_no_service([trial.standby])
+    assert not trial.standby.succeeds("drbdsetup status r0"), "the device was touched"
+    trial.owner.boot()
+    update(trial.owner)
+    trial.expect_service()
 
 
 def renumber(host: Host, number: int) -> None:

@@ -9,12 +9,14 @@ from ..writer import CLIENT_ERRORS
 from . import btrfs, timeline
 from .cases import CASES, Case, Start
 from .lab import Lab, recording
+from .release import PREVIOUS_COMMIT, RELEASE_0_4_COMMIT
 from .site import Device, open_site
 from .template import start_from_template
 from .trial import Trial
 
 pytestmark = [pytest.mark.booted, pytest.mark.root]
 
+COMMITS = {Start.PREVIOUS_RELEASE: PREVIOUS_COMMIT, Start.RELEASE_0_4: RELEASE_0_4_COMMIT}
 RUNS = [pytest.param(case, it, id=f"{it.value}-{case.name}") for it in Device for case in CASES if it in case.devices]
 
 
@@ -37,8 +39,9 @@ def play(trial: Trial, case: Case, template: Path | None) -> None:
 
 
 def run_trial(lab: Lab, case: Case, device: Device) -> Trial:
-    provide_template = {Start.CLUSTER: lab.template, Start.PREVIOUS_RELEASE: lab.previous_template}.get(case.start)
-    template = provide_template(device) if provide_template else None
+    template = lab.template(device) if case.start is Start.CLUSTER else None
+    if commit := COMMITS.get(case.start):
+        template = lab.released_template(device, commit)
     with open_site(device, lab.image_for(device)) as site:
         trial = Trial(site, lab.release)
         try:
