@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::OpenRef;
+use holdfast_cluster::invariant;
 use holdfast_proto::types::{FileKey, OpenId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -149,7 +150,8 @@ impl InflightOperations {
                     tables.tickets_by_file.remove(&file);
                 }
             }
-            tables.started_at.remove(&number);
+            let started_at = tables.started_at.remove(&number);
+            invariant!(started_at.is_some(), "an operation ends once");
             if let Some(open) = open
                 && let Some(count) = tables.count_by_open.get_mut(&open)
             {
@@ -158,6 +160,11 @@ impl InflightOperations {
                     tables.count_by_open.remove(&open);
                 }
             }
+            invariant!(
+                tables.count_by_open.len().max(tables.tickets_by_file.len())
+                    <= tables.started_at.len(),
+                "only operations in flight hold up a drain"
+            );
             tables.waiters > 0
         };
         if wake {

@@ -27,8 +27,8 @@ use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::handle::{Cluster, NodeLease};
 use holdfast_cluster::ports::Clock;
-use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, Open};
+use holdfast_cluster::{invariant, sometimes};
 use holdfast_keeper::response_hold::ResponseHold;
 use holdfast_proto::types::FileKey;
 
@@ -173,6 +173,10 @@ impl IoGate {
         file: FileKey,
         io: &IoKind,
     ) -> Result<Option<IoPermit>, GateError> {
+        invariant!(
+            self.operation_count.load(Ordering::Acquire) > 0,
+            "a nested entry has an outer one"
+        );
         self.try_enter(open, file, io, BreakStatus::NotSubmitted)
     }
 
@@ -221,6 +225,10 @@ impl IoGate {
             return Ok(None);
         }
         let state = self.cluster.state();
+        invariant!(
+            *io == IoKind::Other || state.file_of_open(open.open).is_none_or(|own| own == file),
+            "an operation is checked against the locks and leases of its own file"
+        );
         let allowed = rights::check_locks_and_leases(&state, open.open, file, io, breaks);
         sometimes!("operation_meets_a_foreign_lock", allowed == Err(GateError::Locked));
         sometimes!("operation_has_to_break_leases", allowed == Err(GateError::MustBreak));
@@ -259,6 +267,7 @@ impl IoGate {
     /// Lets the last storage step for a sealed and drained open pass, as long as this node owns the
     /// open.
     pub async fn enter_sealed(&self, open: OpenRef) -> Result<NodePermit, GateError> {
+        invariant!(self.was_sealed(open), "the last step of an open follows its seal");
         let incarnation = self.cluster.incarnation();
         self.enter_for_node(|state| rights::owns(state, open, incarnation)).await
     }
@@ -336,6 +345,12 @@ impl IoGate {
         self.inflight.is_sealed(open)
     }
 
+    /// True if the open is sealed, or is not recorded as this node's, so that its seal may have been pruned.
+    fn was_sealed(&self, open: OpenRef) -> bool {
+        self.is_sealed(open)
+            || !rights::owns(&self.cluster.state(), open, self.cluster.incarnation())
+    }
+
     /// Removes the seals of opens that this node no longer owns. They are not needed again: a node
     /// that gets one of these opens gets a new generation.
     pub fn prune_seals(&self) {
@@ -346,6 +361,7 @@ impl IoGate {
 
     /// Waits until no operation is in flight for the open. The open must be sealed before.
     pub async fn drain_open(&self, open: OpenRef) {
+        invariant!(self.was_sealed(open), "an open is sealed before it is drained");
         self.inflight.drain_open(open.open).await;
     }
 
