@@ -20,7 +20,7 @@ use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{ClusterState, CommandEntry, TransientOpen};
 use holdfast_proto::types::FileKey;
 
-use crate::contracts::{ContractChecker, LogTransition};
+use crate::contracts::{ContractChecker, LogTransition, is_withheld};
 use crate::delegated_decisions;
 use crate::log::{ReplicatedLog, submitter_of};
 use crate::random::RandomChoice;
@@ -47,6 +47,8 @@ enum RecordResult {
 
 pub enum TranscriptLine {
     Entry(CommandEntry, Outcome),
+    /// The submitter has refused the command, because its version is not active.
+    Withheld(CommandEntry),
     DelegatedStep(NodeIncarnation, Command, Outcome),
 }
 
@@ -56,6 +58,7 @@ impl fmt::Display for TranscriptLine {
             TranscriptLine::Entry(entry, outcome) => {
                 write!(f, "{:?} {:?} -> {outcome:?}", entry.submit, entry.command)
             }
+            TranscriptLine::Withheld(entry) => write!(f, "withheld {:?}", entry.command),
             TranscriptLine::DelegatedStep(node, command, outcome) => {
                 write!(f, "delegated to {node:?} {command:?} -> {outcome:?}")
             }
@@ -67,7 +70,7 @@ pub struct LogCluster {
     pub log: ReplicatedLog,
     pub tree: NameTree,
     pub transcript: Vec<TranscriptLine>,
-    contracts: ContractChecker,
+    contracts: Option<ContractChecker>,
     /// None if nodes have no delegated machines.
     delegation: Option<TreePolicy>,
     pub machines: BTreeMap<NodeIncarnation, DelegatedMachine>,
@@ -82,13 +85,17 @@ impl LogCluster {
             log: ReplicatedLog::default(),
             tree: NameTree::default(),
             transcript: Vec::new(),
-            contracts: ContractChecker::default(),
+            contracts: Some(ContractChecker::default()),
             delegation,
             machines: BTreeMap::new(),
             in_flight: Vec::new(),
             now: Duration::ZERO,
             random,
         }
+    }
+
+    pub fn without_contracts(self) -> LogCluster {
+        LogCluster { contracts: None, ..self }
     }
 
     /// What a node sees: the log, and its own delegated state.
@@ -192,7 +199,9 @@ impl LogCluster {
     /// Applies one of the last entries again, as after the loss of a leader.
     pub fn repeat_any(&mut self) -> Result<()> {
         match self.random.any_of(self.transcript.iter().rev().take(20)) {
-            Some(TranscriptLine::Entry(entry, _)) => self.apply(&entry.clone()).map(drop),
+            Some(TranscriptLine::Entry(entry, _) | TranscriptLine::Withheld(entry)) => {
+                self.apply(&entry.clone()).map(drop)
+            }
             _ => Ok(()),
         }
     }
@@ -260,13 +269,19 @@ impl LogCluster {
     }
 
     fn apply(&mut self, entry: &CommandEntry) -> Result<Outcome> {
+        if is_withheld(&entry.command, self.log.state.version()) {
+            self.transcript.push(TranscriptLine::Withheld(entry.clone()));
+            return Ok(Outcome::Refused(CommandRefusal::OldVersion));
+        }
         let before = self.log.state.clone();
         let result = self.log.apply(entry);
         self.transcript.push(TranscriptLine::Entry(entry.clone(), result.outcome.clone()));
         let ReplicatedLog { state: after, index, .. } = &self.log;
         let transition =
             LogTransition { before: &before, after, index: *index, entry, result: &result };
-        self.contracts.check(&transition, &self.tree)?;
+        if let Some(contracts) = &mut self.contracts {
+            contracts.check(&transition, &self.tree)?;
+        }
         self.machines.retain(|node, _| after.is_active(*node));
         for machine in self.machines.values_mut() {
             machine.update_replicated(after.clone(), *index);

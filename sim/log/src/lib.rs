@@ -11,6 +11,7 @@ mod delegated_decisions;
 mod limits;
 mod log;
 mod random;
+mod replicas;
 mod samples;
 pub mod shortcuts;
 mod since;
@@ -22,6 +23,7 @@ use cluster::LogCluster;
 use commands::CommandGenerator;
 pub use limits::check_limit;
 pub use random::RandomChoice;
+pub use replicas::{OutcomeCounts, check_replicas};
 
 /// Commands that one case draws.
 const STEPS: usize = 400;
@@ -41,9 +43,7 @@ pub struct ContractViolation {
 pub fn check_random_commands(seed: u64) -> Result<usize, ContractViolation> {
     let mut generator = CommandGenerator::new(Rng::with_seed(seed));
     let mut cluster = LogCluster::new(Rng::with_seed(!seed), generator.profile.delegation());
-    let result = generator
-        .set_up(&mut cluster)
-        .and_then(|()| (0..STEPS).try_for_each(|_| generator.step(&mut cluster)));
+    let result = generator.run(&mut cluster, STEPS);
     case_result(result, &cluster.transcript)
 }
 

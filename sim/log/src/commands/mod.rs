@@ -6,6 +6,7 @@ mod nodes;
 mod opens;
 mod settings;
 mod storage_steps;
+mod strays;
 
 use std::sync::Arc;
 
@@ -207,6 +208,12 @@ impl CommandGenerator {
         CommandGenerator { profile, random, performed_steps: PerformedSteps::default() }
     }
 
+    /// Sets a cluster up, and draws that many commands for it.
+    pub fn run(&mut self, cluster: &mut LogCluster, steps: usize) -> Result<()> {
+        self.set_up(cluster)?;
+        (0..steps).try_for_each(|_| self.step(cluster))
+    }
+
     /// Bootstraps a cluster with both kinds of share and a directory on each volume.
     pub fn set_up(&mut self, cluster: &mut LogCluster) -> Result<()> {
         let version = self.profile.version;
@@ -263,9 +270,13 @@ impl CommandGenerator {
             performed_steps: &mut self.performed_steps,
         };
         let Some(command) = source.draw() else { return Ok(()) };
-        let has_not_joined = matches!(command, Command::Cluster(ClusterCommand::JoinNode { .. }))
-            || source.has_defect();
-        let submitter = if has_not_joined { before_join(id) } else { node };
+        let submitter = match &command {
+            Command::Cluster(ClusterCommand::JoinNode { node, .. }) => {
+                before_join(if NODES.contains(node) { id } else { *node })
+            }
+            _ if source.has_defect() => before_join(id),
+            _ => node,
+        };
         let delivery =
             source.vary(Delivery::Immediate, self.profile.delay_percent, &[Delivery::Delayed]);
         cluster.route(submitter, command, delivery)

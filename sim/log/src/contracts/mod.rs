@@ -36,7 +36,9 @@ use crate::log::{check_snapshot, submitter_of};
 use crate::since;
 use crate::tree::NameTree;
 pub use lookups::{check_lookup, lookup_of};
+pub use nodes::unfenced_after;
 use obstacles::Obstacles;
+pub use versions::is_withheld;
 
 /// The state after one entry in this many is encoded and decoded.
 const SNAPSHOT_ONE_IN: u64 = 16;

@@ -113,7 +113,7 @@ fn is_ended_by(state: &ClusterState, node: NodeId, proof: &FenceProof) -> bool {
 }
 
 /// The volumes that the node could still change after a proof for `scope`. None if it proves nothing.
-fn unfenced_after(
+pub fn unfenced_after(
     state: &ClusterState,
     node: NodeId,
     proof: &FenceProof,

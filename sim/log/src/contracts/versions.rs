@@ -3,7 +3,7 @@
 use holdfast_cluster::command::{
     ClusterCommand, Command, DirectoryLeases, SharePolicy, ShareSettings,
 };
-use holdfast_cluster::version::FIRST;
+use holdfast_cluster::version::{FIRST, RELEASE_0_5};
 
 use crate::since;
 
@@ -14,6 +14,11 @@ fn newest_used<const N: usize>(features: [(bool, u32); N]) -> u32 {
         .filter(|(is_used, _)| *is_used)
         .map(|(_, version)| version)
         .fold(FIRST, u32::max)
+}
+
+/// True if the program of an older release would not have proposed the command, so that no log of `version` contains it.
+pub fn is_withheld(command: &Command, version: u32) -> bool {
+    (version + 1..=RELEASE_0_5).contains(&required_by(command))
 }
 
 pub fn required_by(command: &Command) -> u32 {
@@ -70,6 +75,7 @@ fn required_by_cluster_command(command: &ClusterCommand) -> u32 {
             since::WINDOWS_SERVICES
         }
         SetDomain { .. } => since::DOMAINS,
+        UpdateMachineAccount { .. } => since::WINDOWS_SERVICES,
         PutShare { settings, .. } => required_by_share(settings),
         ImportShare { settings, .. } => required_by_share(settings).max(since::DOMAINS),
         ChangeSettings { commands, .. } => {
