@@ -4,12 +4,10 @@
 //! supports it. The leader then activates the version by a log entry, permanently. After that, a node without support
 //! for it cannot join. Therefore no node receives an entry that it cannot read.
 //!
-//! There is one version for each release. This module says which one has introduced a feature. [`crate::legacy`] has the
-//! rules that a later one has replaced.
+//! There is one version for each release. A node serves only from [`RELEASE_0_5`] on, and until then proposes only what changes or
+//! repairs the membership. The module `legacy` has the rules with which it replays the logs of older releases.
 
-use crate::command::{
-    ClusterCommand, Command, LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings, VolumeStep,
-};
+use crate::command::{ClusterCommand, Command};
 
 /// The version with which every log begins. The founders activate their own before they serve.
 pub const FIRST: u32 = 1;
@@ -36,314 +34,119 @@ pub fn newest_up_to(supported: u32) -> u32 {
     ALL.into_iter().filter(|version| *version <= supported).fold(FIRST, u32::max)
 }
 
-/// The version since which users have SIDs and groups of their own.
-const USER_SIDS: u32 = RELEASE_0_1;
-/// The version since which administrators close opens whose clients are disconnected.
-const ADMINISTRATIVE_CLOSES: u32 = RELEASE_0_1;
-
-/// The version since which the log records the id of each volume.
-pub const VOLUME_IDS: u32 = RELEASE_0_2;
-/// The version since which the names of a file are linked, moved and deleted one by one.
-pub const HARD_LINKS: u32 = RELEASE_0_2;
-/// The version since which directories can be delegated.
-pub const DELEGATION: u32 = RELEASE_0_2;
-/// The version since which the cluster can be a member of a domain.
-pub const DOMAIN: u32 = RELEASE_0_2;
-/// The version since which Kerberos keys of users are kept.
-pub(crate) const KERBEROS_KEYS: u32 = RELEASE_0_2;
-/// The version since which the cluster has groups, imports and audit logs, and shares have settings for access and links.
-const ACCESS_SETTINGS: u32 = RELEASE_0_2;
-
-/// The version since which shares have modes for new files, and changes on the host break directory leases.
-pub const HOST_ACCESS: u32 = RELEASE_0_3;
-/// The version since which all nodes share one replay cache for Kerberos.
-pub const REPLAY_CACHE: u32 = RELEASE_0_3;
-/// The version since which the rename of a directory can move the client's own opens beneath it.
-pub const RENAME_MOVES_OWN_OPENS: u32 = RELEASE_0_3;
-/// The version since which every replica keeps the storage clients and the watchdog of a node.
-pub const FENCE_DETAILS: u32 = RELEASE_0_3;
-/// The version since which several hosts serve a volume only after a coherence test.
-pub const COHERENCE: u32 = RELEASE_0_3;
-/// The version since which nodes report the volumes that they cannot serve.
-pub const VOLUME_HEALTH: u32 = RELEASE_0_3;
-/// The version since which the log records that a failed create has changed nothing.
-pub const UNTOUCHED_CREATES: u32 = RELEASE_0_3;
-/// The version since which shares have policies, settings change atomically, and the console has tokens.
-pub const ADMINISTRATION: u32 = RELEASE_0_3;
-/// The version since which leaders confirm their quorum for each node lease, so that followers need not wait to vote.
-pub const EARLY_ELECTIONS: u32 = RELEASE_0_3;
-/// The version since which the cluster has privileges, snapshots, DFS links and the other services of a Windows server.
-pub const WINDOWS_SERVICES: u32 = RELEASE_0_3;
-/// The version since which the sessions of a lost node end in steps, and one entry moves many opens of a client.
-pub const TAKEOVER_BY_CLIENT: u32 = RELEASE_0_3;
-/// The version since which one entry reserves a name and grants its open, and commands carry the ends of storage steps.
-pub const STAGED_CREATES: u32 = RELEASE_0_3;
-/// The version since which nodes claim single files in directories that several of them use.
-pub const SHARED_DELEGATION: u32 = RELEASE_0_3;
-/// The version since which creates and renames are refused if their path has changed since its lookup.
-pub(crate) const LOOKUP_VALIDATION: u32 = RELEASE_0_3;
-/// The version since which a change of permissions breaks the handles that others cache.
-pub const SECURITY_BREAKS: u32 = RELEASE_0_3;
-/// The version since which a late command about a lease does not affect a later lease with the same key.
-pub(crate) const LEASE_INSTANCES: u32 = RELEASE_0_3;
-/// The version since which the deletion of a directory is refused if a create has begun in it since it was found empty.
-pub const EMPTINESS_VALIDATION: u32 = RELEASE_0_3;
-
-/// The version since which the log records that a node has other storage than the hosts that serve a volume.
-pub const OTHER_STORAGE: u32 = RELEASE_0_4;
-/// The version since which an open records that its client is Apple's.
-pub const APPLE_OPENS: u32 = RELEASE_0_4;
-/// The version since which commands wait for the guards of storage steps, and paths can be reserved for a lookup.
-pub const GUARDS: u32 = RELEASE_0_4;
-/// The version since which a shadow copy set names the ClientGuid of its client.
-pub const SHADOW_COPY_CLIENT_GUIDS: u32 = RELEASE_0_4;
-/// The version since which a member can have a DNS name in place of an IP address.
-pub const DNS_NAMES: u32 = RELEASE_0_4;
-
-/// The version since which delegations cover whole volumes, new trees, the opens of directories, and names on continuously
-/// available shares.
-pub const WIDE_DELEGATION: u32 = RELEASE_0_4;
-
-/// The version since which a volume can be mounted by one host at a time.
-pub const MOVING_VOLUMES: u32 = RELEASE_0_4;
-
-/// The version since which the log records the generation of a moving volume's data, and the status of each copy.
-pub const VOLUME_GENERATIONS: u32 = RELEASE_0_5;
-
-/// The version since which the next holder of an address resets the connections of a planned move, and a CREATE that Linux
-/// repeats gets its open.
-pub const QUIET_FAILOVER: u32 = RELEASE_0_5;
-
-/// The version since which all delegations beneath a directory are recalled at once, and a tree is returned in parts.
-pub const PROMPT_RECALLS: u32 = RELEASE_0_5;
-
-impl VolumeStep {
-    fn required_version(&self) -> u32 {
-        match self {
-            VolumeStep::ReportDevice { report } if *report != report.for_release_0_4() => {
-                VOLUME_GENERATIONS
-            }
-            VolumeStep::Serve { generation: Some(_) }
-            | VolumeStep::AdvanceGeneration { .. }
-            | VolumeStep::RejectCopy { .. }
-            | VolumeStep::DistrustCopies => VOLUME_GENERATIONS,
-            _ => MOVING_VOLUMES,
-        }
-    }
-}
-
-impl ShareSettings {
-    /// The version that introduced the newest of the settings that are in use.
-    fn required_version(&self) -> u32 {
-        if self.policy.has_settings_of_release_0_4() {
-            RELEASE_0_4
-        } else if self.policy != SharePolicy::default() {
-            ADMINISTRATION
-        } else if self.has_host_settings() {
-            HOST_ACCESS
-        } else if self.hide_unreadable
-            || self.record_durable_first
-            || self.accept_unsigned
-            || self.follow_links
-        {
-            ACCESS_SETTINGS
-        } else {
-            FIRST
-        }
-    }
-}
-
 impl ClusterCommand {
-    /// The version that introduced the command, or the settings in it.
+    /// See [`Command::required_version`].
     pub fn required_version(&self) -> u32 {
-        self.introduced_in().max(self.version_of_contents())
-    }
-
-    fn version_of_contents(&self) -> u32 {
+        use ClusterCommand::*;
         match self {
-            ClusterCommand::ActivateVersion { version } => *version,
-            ClusterCommand::RecordCoherence { result: Some(result), .. }
-                if result.has_other_storage =>
-            {
-                OTHER_STORAGE
+            ActivateVersion { version } => *version,
+            ChangeSettings { commands, .. } => {
+                commands.iter().map(ClusterCommand::required_version).fold(RELEASE_0_5, u32::max)
             }
-            ClusterCommand::ChangeShadowCopySet {
-                step:
-                    ShadowCopyStep::SetContext { client_guid: Some(_), .. }
-                    | ShadowCopyStep::Start { client_guid: Some(_), .. },
-                ..
-            } => SHADOW_COPY_CLIENT_GUIDS,
-            ClusterCommand::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
-                KERBEROS_KEYS
-            }
-            ClusterCommand::PutUser { settings, .. } if settings.sid.is_some() => USER_SIDS,
-            ClusterCommand::AddAddress { volume: Some(_), .. } => MOVING_VOLUMES,
-            ClusterCommand::ChangeVolume { step, .. } => step.required_version(),
-            ClusterCommand::SetDomain { settings: Some(settings) }
-                if settings.password_days != 0 || settings.key_generation != 0 =>
-            {
-                WINDOWS_SERVICES
-            }
-            ClusterCommand::PutShare { settings, .. }
-            | ClusterCommand::ImportShare { settings, .. } => {
-                settings.required_version().max(self.introduced_in())
-            }
-            ClusterCommand::ChangeSettings { commands, .. } => {
-                commands.iter().map(ClusterCommand::required_version).fold(ADMINISTRATION, u32::max)
-            }
-            _ => self.introduced_in(),
-        }
-    }
-
-    /// The version that introduced this kind of command. A new kind has to be added here: the match is exhaustive.
-    fn introduced_in(&self) -> u32 {
-        match self {
-            ClusterCommand::ChangeVolume { .. } => MOVING_VOLUMES,
-            ClusterCommand::RecordVolumeGuid { .. } => VOLUME_IDS,
-            ClusterCommand::RecordCoherence { .. } => COHERENCE,
-            ClusterCommand::ReportVolumes { .. } => VOLUME_HEALTH,
-            ClusterCommand::RecordAuthenticator { .. } => REPLAY_CACHE,
-            ClusterCommand::SetDomain { .. } => DOMAIN,
-            ClusterCommand::UpdateMachineAccount { .. } => WINDOWS_SERVICES,
-            ClusterCommand::ChangeSettings { .. }
-            | ClusterCommand::AddConsoleToken { .. }
-            | ClusterCommand::RemoveConsoleToken { .. } => ADMINISTRATION,
-            ClusterCommand::ChangePrivileges { .. }
-            | ClusterCommand::ChangePassword { .. }
-            | ClusterCommand::SetSnapshotSchedule { .. }
-            | ClusterCommand::ChangeSnapshot { .. }
-            | ClusterCommand::ChangeShadowCopySet { .. } => WINDOWS_SERVICES,
-            ClusterCommand::ChangeShareAccess { .. }
-            | ClusterCommand::SetAudit { .. }
-            | ClusterCommand::ImportUsers { .. }
-            | ClusterCommand::PutGroup { .. }
-            | ClusterCommand::ImportShare { .. }
-            | ClusterCommand::ImportGroup { .. }
-            | ClusterCommand::RemoveGroup { .. }
-            | ClusterCommand::ChangeMembers { .. } => ACCESS_SETTINGS,
-            ClusterCommand::BootstrapCluster { .. }
-            | ClusterCommand::ActivateVersion { .. }
-            | ClusterCommand::JoinNode { .. }
-            | ClusterCommand::LeaveNode { .. }
-            | ClusterCommand::RemoveNode { .. }
-            | ClusterCommand::SuspectNode { .. }
-            | ClusterCommand::RecordFencing { .. }
-            | ClusterCommand::ClearSuspicion { .. }
-            | ClusterCommand::FenceNode { .. }
-            | ClusterCommand::PutShare { .. }
-            | ClusterCommand::RemoveShare { .. }
-            | ClusterCommand::PutUser { .. }
-            | ClusterCommand::RemoveUser { .. }
-            | ClusterCommand::SetEncryption { .. }
-            | ClusterCommand::JudgeVolume { .. }
-            | ClusterCommand::AddAddress { .. }
-            | ClusterCommand::RemoveAddress { .. }
-            | ClusterCommand::MoveAddress { .. }
-            | ClusterCommand::SpreadAddresses
-            | ClusterCommand::SetAddressEligibility { .. }
-            | ClusterCommand::ReleaseAddress { .. }
-            | ClusterCommand::ConnectionsReset { .. } => FIRST,
+            BootstrapCluster { .. }
+            | JoinNode { .. }
+            | LeaveNode { .. }
+            | RemoveNode { .. }
+            | SuspectNode { .. }
+            | RecordFencing { .. }
+            | ClearSuspicion { .. }
+            | FenceNode { .. } => FIRST,
+            ReportVolumes { .. } => RELEASE_0_3,
+            AddAddress { .. }
+            | AddConsoleToken { .. }
+            | ChangeMembers { .. }
+            | ChangePassword { .. }
+            | ChangePrivileges { .. }
+            | ChangeShadowCopySet { .. }
+            | ChangeShareAccess { .. }
+            | ChangeSnapshot { .. }
+            | ChangeVolume { .. }
+            | ConnectionsReset { .. }
+            | ImportGroup { .. }
+            | ImportShare { .. }
+            | ImportUsers { .. }
+            | JudgeVolume { .. }
+            | MoveAddress { .. }
+            | PutGroup { .. }
+            | PutShare { .. }
+            | PutUser { .. }
+            | RecordAuthenticator { .. }
+            | RecordCoherence { .. }
+            | RecordVolumeGuid { .. }
+            | ReleaseAddress { .. }
+            | RemoveAddress { .. }
+            | RemoveConsoleToken { .. }
+            | RemoveGroup { .. }
+            | RemoveShare { .. }
+            | RemoveUser { .. }
+            | SetAddressEligibility { .. }
+            | SetAudit { .. }
+            | SetDomain { .. }
+            | SetEncryption { .. }
+            | SetSnapshotSchedule { .. }
+            | SpreadAddresses
+            | UpdateMachineAccount { .. } => RELEASE_0_5,
         }
     }
 }
 
 impl Command {
-    /// The version that introduced the command, or the settings in it.
+    /// The version from which this program proposes the command. A new kind has to be added here: the match is exhaustive.
     pub fn required_version(&self) -> u32 {
+        use Command::*;
         // Not by recursion: with optimisations, Rust 1.95 then returns a wrong version for other commands.
-        self.introduced_in().max(self.without_step_ends().version_of_contents())
-    }
-
-    fn version_of_contents(&self) -> u32 {
-        match self {
-            Command::Cluster(command) => command.version_of_contents(),
-            Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
-                if terms.is_apple_client =>
-            {
-                APPLE_OPENS
-            }
-            Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
-                if terms.looked_up_at.is_some() =>
-            {
-                LOOKUP_VALIDATION
-            }
-            Command::BeginRename { looked_up_at: Some(_), .. } => LOOKUP_VALIDATION,
-            Command::BreakSent { instance, .. } | Command::WithdrawLease { instance, .. }
-                if *instance != LeaseInstance::default() =>
-            {
-                LEASE_INSTANCES
-            }
-            Command::CloseOpen { empty_at: Some(_), .. }
-            | Command::SetDeletePending { empty_at: Some(_), .. } => EMPTINESS_VALIDATION,
-            Command::BeginCreate { staged: Some(_), .. } => STAGED_CREATES,
-            Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
-                if terms.has_hard_links =>
-            {
-                DELEGATION
-            }
-            Command::FailCreate { untouched: true, .. } => UNTOUCHED_CREATES,
-            Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
-            Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
-            Command::BeginRename { hidden_location: Some(_), .. }
-            | Command::BeginRename { link: true, .. } => HARD_LINKS,
-            _ => self.introduced_in(),
-        }
-    }
-
-    /// The version that introduced this kind of command. A new kind has to be added here: the match is exhaustive.
-    fn introduced_in(&self) -> u32 {
-        match self {
-            Command::Cluster(command) => command.introduced_in(),
-            Command::EndLostSessions { .. }
-            | Command::BeginTakeover { .. }
-            | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
-            Command::RecordSyncs { .. } => RELEASE_0_6,
-            Command::ReservePath { .. } => GUARDS,
-            Command::AdoptCreateGuid { .. } => QUIET_FAILOVER,
-            Command::NarrowDelegation { .. } => PROMPT_RECALLS,
-            Command::BreakHandles { .. } => SECURITY_BREAKS,
-            Command::AfterSteps { .. } => STAGED_CREATES,
-            Command::DelegateShared { .. } => SHARED_DELEGATION,
-            Command::DelegateTree { .. }
-            | Command::DelegateDirectories { .. }
-            | Command::ReturnDelegations { .. }
-            | Command::PromiseDeletions { .. } => WIDE_DELEGATION,
-            Command::CloseDisconnected { .. } => ADMINISTRATIVE_CLOSES,
-            Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
-            Command::Delegate { .. } | Command::RecordFiles { .. } | Command::WatchTree { .. } => {
-                DELEGATION
-            }
-            Command::Tick
-            | Command::LogOn { .. }
-            | Command::EndSession { .. }
-            | Command::OpenFile { .. }
-            | Command::BeginCreate { .. }
-            | Command::GrantCreate { .. }
-            | Command::FailCreate { .. }
-            | Command::EndCreate { .. }
-            | Command::ReconnectOpen { .. }
-            | Command::ReleaseOpen { .. }
-            | Command::CloseOpen { .. }
-            | Command::ReportChanges { .. }
-            | Command::CloseOpens { .. }
-            | Command::GrantBarrierPassed { .. }
-            | Command::RecordOpenUsed { .. }
-            | Command::MakeResilient { .. }
-            | Command::SetPosition { .. }
-            | Command::BreakSent { .. }
-            | Command::AckLeaseBreak { .. }
-            | Command::AckOplockBreak { .. }
-            | Command::BreakForIo { .. }
-            | Command::BreakListing { .. }
-            | Command::WithdrawLease { .. }
-            | Command::Lock { .. }
-            | Command::Unlock { .. }
-            | Command::WithdrawLock { .. }
-            | Command::CancelWait { .. }
-            | Command::SetDeletePending { .. }
-            | Command::BeginRename { .. }
-            | Command::EndDuty { .. }
-            | Command::RecordSearchPosition { .. } => FIRST,
+        match self.without_step_ends() {
+            Cluster(command) => command.required_version(),
+            Tick => FIRST,
+            EndLostSessions { .. } => RELEASE_0_3,
+            RecordSyncs { .. } => RELEASE_0_6,
+            AfterSteps { .. }
+            | AckLeaseBreak { .. }
+            | AckOplockBreak { .. }
+            | AdoptCreateGuid { .. }
+            | BeginCreate { .. }
+            | BeginRename { .. }
+            | BeginTakeover { .. }
+            | BreakDirectoryLeases { .. }
+            | BreakForIo { .. }
+            | BreakHandles { .. }
+            | BreakListing { .. }
+            | BreakSent { .. }
+            | CancelWait { .. }
+            | CloseDisconnected { .. }
+            | CloseOpen { .. }
+            | CloseOpens { .. }
+            | Delegate { .. }
+            | DelegateDirectories { .. }
+            | DelegateShared { .. }
+            | DelegateTree { .. }
+            | EndCreate { .. }
+            | EndDuty { .. }
+            | EndSession { .. }
+            | EndTakeover { .. }
+            | FailCreate { .. }
+            | GrantBarrierPassed { .. }
+            | GrantCreate { .. }
+            | Lock { .. }
+            | LogOn { .. }
+            | MakeResilient { .. }
+            | NarrowDelegation { .. }
+            | OpenFile { .. }
+            | PromiseDeletions { .. }
+            | ReconnectOpen { .. }
+            | RecordFiles { .. }
+            | RecordOpenUsed { .. }
+            | RecordSearchPosition { .. }
+            | ReleaseOpen { .. }
+            | ReportChanges { .. }
+            | ReservePath { .. }
+            | ReturnDelegations { .. }
+            | SetDeletePending { .. }
+            | SetPosition { .. }
+            | Unlock { .. }
+            | WatchTree { .. }
+            | WithdrawLease { .. }
+            | WithdrawLock { .. } => RELEASE_0_5,
         }
     }
 
@@ -404,9 +207,18 @@ mod tests {
     }
 
     #[test]
-    fn delegation_waits_for_its_release() {
+    fn before_release_0_5_only_the_membership_is_changed() {
+        let remove_node = Command::Cluster(ClusterCommand::RemoveNode { node: NodeId(2) });
+        assert!(remove_node.is_supported_in(FIRST));
+        let lost_sessions = Command::EndLostSessions { session: None };
+        assert!(
+            !lost_sessions.is_supported_in(RELEASE_0_2)
+                && lost_sessions.is_supported_in(RELEASE_0_3)
+        );
         let files = Command::RecordFiles { files: Vec::new(), returned_directory: None };
-        assert!(!files.is_supported_in(RELEASE_0_1) && files.is_supported_in(DELEGATION));
+        for command in [files, Command::Cluster(ClusterCommand::SpreadAddresses)] {
+            assert!(!command.is_supported_in(RELEASE_0_4) && command.is_supported_in(RELEASE_0_5));
+        }
     }
 
     #[test]

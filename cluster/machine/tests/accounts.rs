@@ -97,20 +97,6 @@ fn entry(rid: u32, denied: bool) -> ShareEntry {
 }
 
 #[test]
-fn access_and_groups_wait_for_their_version() {
-    let mut cluster = TestCluster::new(5);
-    let old = Outcome::Refused(CommandRefusal::OldVersion);
-    assert_eq!(cluster.change(&[entry(1, false)], &[], false), old);
-    assert_eq!(cluster.import(&["jane"], 1, false), old);
-    let mut settings = cluster.state.share_by_name("plans").unwrap().settings.clone();
-    settings.hide_unreadable = true;
-    assert_eq!(
-        cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true })),
-        old
-    );
-}
-
-#[test]
 fn a_share_opens_to_everybody_only_on_request() {
     let mut cluster = TestCluster::new(NEWEST);
     assert_eq!(cluster.change(&[entry(1, true)], &[], false), DONE);
@@ -142,20 +128,12 @@ fn a_share_opens_to_everybody_only_on_request() {
 }
 
 #[test]
-fn kerberos_keys_wait_for_their_version_and_end_with_their_password() {
+fn kerberos_keys_end_with_their_password() {
     let jane = |bytes| {
         let kerberos_keys = KerberosKeys(vec![5; bytes]);
         let settings = UserSettings { kerberos_keys, ..user("jane", 1) };
         Command::Cluster(ClusterCommand::PutUser { settings, replace: false })
     };
-    assert!(
-        !jane(64).is_supported_in(3) && jane(64).is_supported_in(8) && jane(0).is_supported_in(1)
-    );
-    let Command::Cluster(ClusterCommand::PutUser { settings, .. }) = jane(64) else {
-        unreachable!()
-    };
-    assert!(settings.clone().for_version(3).kerberos_keys.0.is_empty());
-    assert_eq!(settings.clone().for_version(8), settings);
     let mut cluster = TestCluster::new(NEWEST);
     assert_eq!(cluster.apply(jane(63)), Outcome::Refused(CommandRefusal::InvalidParameter));
     assert_eq!(cluster.apply(jane(64)), DONE);

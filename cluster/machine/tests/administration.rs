@@ -6,7 +6,7 @@ use common::replica::TestReplica;
 use holdfast_machine::command::{ClusterCommand, Command, SharePolicy, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::FIRST_RID;
-use holdfast_machine::version::{ADMINISTRATION, RELEASE_0_2};
+use holdfast_machine::version::NEWEST;
 
 fn add_group(name: &str) -> ClusterCommand {
     ClusterCommand::PutGroup { name: name.to_owned() }
@@ -23,7 +23,7 @@ fn half(transaction: u64, part: u32, command: ClusterCommand) -> Command {
 }
 
 fn with_first_half() -> TestReplica {
-    let mut replica = TestReplica::at_version(ADMINISTRATION);
+    let mut replica = TestReplica::at_version(NEWEST);
     assert_eq!(replica.apply(half(1, 0, add_group("first"))), Outcome::Done);
     replica
 }
@@ -56,7 +56,7 @@ fn a_refusal_or_a_concurrent_change_aborts_all_parts() {
 }
 
 #[test]
-fn a_policy_is_stored_once_its_version_is_active() {
+fn a_policy_is_stored() {
     let policy = SharePolicy {
         denied_networks: vec!["2001:db8::/32".parse().unwrap()],
         recycle_days: Some(7),
@@ -65,11 +65,8 @@ fn a_policy_is_stored_once_its_version_is_active() {
     let settings = ShareSettings { name: "plans".to_owned(), policy, ..ShareSettings::default() };
     let put =
         Command::Cluster(ClusterCommand::PutShare { settings: settings.clone(), replace: false });
-    assert_eq!(
-        TestReplica::at_version(RELEASE_0_2).apply(put.clone()),
-        Outcome::Refused(CommandRefusal::OldVersion)
-    );
-    let mut replica = TestReplica::at_version(ADMINISTRATION);
+
+    let mut replica = TestReplica::at_version(NEWEST);
     assert_eq!(replica.apply(put), Outcome::Done);
     assert_eq!(replica.state.share_by_name("plans").unwrap().settings, settings);
 }

@@ -7,7 +7,7 @@ use holdfast_machine::command::{
 };
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
-use holdfast_machine::version::{COHERENCE, NEWEST, RELEASE_0_2};
+use holdfast_machine::version::{NEWEST, RELEASE_0_2};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 
 use common::{apply_as, bootstrap, through_snapshot};
@@ -127,9 +127,6 @@ fn nodes_on_one_host_need_no_test() {
 
 #[test]
 fn an_untested_volume_is_served_by_the_host_of_the_oldest_incarnation() {
-    let mut cluster = TestCluster::new(&["a", "b", "a"]);
-    assert_eq!(cluster.report_volume(1, VOLUME), Outcome::Refused(CommandRefusal::OldVersion));
-    assert_eq!(cluster.serving(VOLUME), [1, 3]);
     let mut cluster = TestCluster::with_volume(&["a", "b", "a"]);
     assert_eq!(cluster.serving(VOLUME), [1, 3]);
     cluster.join(1, "a");
@@ -176,8 +173,7 @@ fn an_updated_cluster_goes_on_serving_its_volumes_but_not_new_ones() {
             replace: false,
         }),
     );
-    assert_eq!(cluster.serving(VOLUME), [1, 2]);
-    cluster.activate_version(COHERENCE);
+    cluster.activate_version(NEWEST);
     for node in [1, 2] {
         cluster.report_volume(node, VOLUME);
         cluster.report_volume(node, VolumeId(2));

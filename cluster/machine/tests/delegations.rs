@@ -8,7 +8,7 @@ use holdfast_machine::command::*;
 use holdfast_machine::encoding::{decode_snapshot, encode_snapshot};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, CommandEntry};
-use holdfast_machine::version::{RELEASE_0_3, RELEASE_0_4};
+use holdfast_machine::version::RELEASE_0_4;
 
 use holdfast_proto::types::*;
 
@@ -272,9 +272,6 @@ fn delegate_volume() -> Command {
 
 #[test]
 fn a_volume_absorbs_the_directories_of_its_holder_and_excludes_other_nodes() {
-    let mut old = TestCluster::in_version(RELEASE_0_3);
-    assert_eq!(old.submit(1, delegate_volume()), Outcome::Refused(CommandRefusal::OldVersion));
-
     let mut cluster = TestCluster::new();
     assert_eq!(cluster.submit(1, delegate()), Outcome::Done);
     assert_eq!(cluster.submit(2, delegate_volume()), Outcome::Refused(CommandRefusal::InUse));

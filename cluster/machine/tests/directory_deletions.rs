@@ -88,15 +88,10 @@ fn a_create_ends_the_wait_of_a_deletion_for_a_lease_break() {
 #[test]
 fn older_versions_count_no_creates() {
     let mut cluster = TestCluster::in_version(8);
-    let open = open_directory(&mut cluster, CreateOptions::NONE);
-    assert_eq!(cluster.state.directory_version(key(DIR)), None);
+    open_directory(&mut cluster, CreateOptions::NONE);
     begin_create(&mut cluster, "a");
-    let empty_at = Some(DirectoryVersion::default());
-    let delete = Command::SetDeletePending { open, pending: true, empty_at };
-    assert_eq!(cluster.submit(1, delete), Outcome::Refused(CommandRefusal::OldVersion));
-
     cluster.submit(1, Command::Cluster(ClusterCommand::ActivateVersion { version: 22 }));
-    assert_eq!(cluster.state.directory_version(key(DIR)), empty_at);
+    assert_eq!(cluster.state.directory_version(key(DIR)), Some(DirectoryVersion::default()));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use holdfast_machine::command::{
 };
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
-use holdfast_machine::version::{NEWEST, RELEASE_0_1, RELEASE_0_2};
+use holdfast_machine::version::{NEWEST, RELEASE_0_2};
 use holdfast_proto::types::{Guid, NodeId, SessionId, Sid};
 
 use common::{apply_as, bootstrap, incarnation_of, join_command, through_snapshot};
@@ -72,13 +72,6 @@ fn settings() -> DomainSettings {
 
 fn set(settings: DomainSettings) -> Command {
     Command::Cluster(ClusterCommand::SetDomain { settings: Some(settings) })
-}
-
-#[test]
-fn a_domain_waits_for_its_version() {
-    let mut cluster = TestCluster::new(RELEASE_0_1);
-    assert_eq!(cluster.apply(set(settings())), Outcome::Refused(CommandRefusal::OldVersion));
-    assert_eq!(cluster.log_on(1, r"EXAMPLE\jane"), Outcome::Refused(CommandRefusal::OldVersion));
 }
 
 #[test]

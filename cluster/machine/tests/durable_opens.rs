@@ -103,7 +103,7 @@ fn a_rename_respects_the_delete_on_close_of_an_open_that_it_closes() {
             hidden_location: None,
             link: false,
             moves_own_opens: false,
-            looked_up_at: cluster.state.name_version(),
+            looked_up_at: Some(cluster.state.name_version()),
         };
         let outcome = cluster.submit(2, rename);
         assert_eq!(outcome == Outcome::Refused(CommandRefusal::DeletePending), is_refused);

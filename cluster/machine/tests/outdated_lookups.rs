@@ -18,7 +18,7 @@ fn look_up(cluster: &TestCluster, node: u64, file: u128, location: FileLocation)
     let terms = OpenTerms {
         access: AccessMask::DELETE,
         share_access: ShareAccess::DELETE,
-        looked_up_at: cluster.state.name_version(),
+        looked_up_at: Some(cluster.state.name_version()),
         ..read_terms(cluster.session(node), client(node))
     };
     Command::OpenFile { terms, file: key(file), location, directory: file == DIR }
@@ -38,7 +38,7 @@ fn rename(
         hidden_location: None,
         link: false,
         moves_own_opens: false,
-        looked_up_at: cluster.state.name_version(),
+        looked_up_at: Some(cluster.state.name_version()),
     }
 }
 

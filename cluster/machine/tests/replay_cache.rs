@@ -5,7 +5,7 @@ mod common;
 use holdfast_machine::command::{ClusterCommand, Command};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::ClusterState;
-use holdfast_machine::version::{RELEASE_0_2, REPLAY_CACHE};
+use holdfast_machine::version::NEWEST;
 
 use common::{apply_as, bootstrap, join_command, through_snapshot};
 
@@ -51,14 +51,8 @@ impl TestCluster {
 }
 
 #[test]
-fn the_cache_waits_for_its_version() {
-    let mut cluster = TestCluster::new(RELEASE_0_2);
-    assert_eq!(cluster.record(1, NOW, 7), Outcome::Refused(CommandRefusal::OldVersion));
-}
-
-#[test]
 fn every_node_refuses_what_one_has_recorded() {
-    let mut cluster = TestCluster::new(REPLAY_CACHE);
+    let mut cluster = TestCluster::new(NEWEST);
     assert_eq!(cluster.record(1, NOW, 7), Outcome::Done);
     cluster.restore_from_snapshot();
     for node in [1, 2] {
@@ -69,7 +63,7 @@ fn every_node_refuses_what_one_has_recorded() {
 
 #[test]
 fn forgotten_authenticators_stay_refused_until_the_cluster_leaves_the_domain() {
-    let mut cluster = TestCluster::new(REPLAY_CACHE);
+    let mut cluster = TestCluster::new(NEWEST);
     for second in 0..17_000 {
         assert_eq!(cluster.record(1, NOW + second, 7), Outcome::Done);
     }

@@ -1,4 +1,4 @@
-//! Modes and directory leases of a share wait for their version, are checked, and survive a snapshot.
+//! Modes and directory leases of a share are checked, and survive a snapshot.
 
 mod common;
 
@@ -7,14 +7,14 @@ use holdfast_machine::command::{
     ClusterCommand, Command, DirectoryLeases, SharePolicy, ShareSettings,
 };
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::version::{HOST_ACCESS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4};
+use holdfast_machine::version::NEWEST;
 
 fn share() -> ShareSettings {
     ShareSettings { name: "inbox".to_owned(), ..ShareSettings::default() }
 }
 
 #[test]
-fn host_settings_are_stored_once_their_version_has_begun() {
+fn host_settings_are_stored() {
     for settings in [
         ShareSettings { file_mode: Some(0o660), ..share() },
         ShareSettings { directory_mode: Some(0o750), ..share() },
@@ -32,9 +32,7 @@ fn host_settings_are_stored_once_their_version_has_begun() {
             replace: false,
         });
         for command in [put, import] {
-            let refused = TestReplica::at_version(RELEASE_0_2).apply(command.clone());
-            assert_eq!(refused, Outcome::Refused(CommandRefusal::OldVersion));
-            let mut replica = TestReplica::at_version(HOST_ACCESS);
+            let mut replica = TestReplica::at_version(NEWEST);
             assert_eq!(replica.apply(command), Outcome::Done);
             assert_eq!(replica.state.share_by_name("inbox").unwrap().settings, settings);
         }
@@ -43,7 +41,7 @@ fn host_settings_are_stored_once_their_version_has_begun() {
 
 #[test]
 fn modes_with_special_bits_or_without_the_owner_are_refused() {
-    let mut replica = TestReplica::at_version(HOST_ACCESS);
+    let mut replica = TestReplica::at_version(NEWEST);
     for settings in [
         ShareSettings { file_mode: Some(0o4755), ..share() },
         ShareSettings { file_mode: Some(0o440), ..share() },
@@ -57,7 +55,7 @@ fn modes_with_special_bits_or_without_the_owner_are_refused() {
 }
 
 #[test]
-fn settings_for_former_samba_servers_wait_for_their_version() {
+fn settings_for_former_samba_servers_are_stored() {
     let strict = SharePolicy { strict_permissions: true, ..SharePolicy::default() };
     for policy in [
         SharePolicy { by_user_name: Some(false), ..strict.clone() },
@@ -71,9 +69,7 @@ fn settings_for_former_samba_servers_wait_for_their_version() {
             settings: settings.clone(),
             replace: false,
         });
-        let refused = TestReplica::at_version(RELEASE_0_3).apply(put.clone());
-        assert_eq!(refused, Outcome::Refused(CommandRefusal::OldVersion));
-        let mut replica = TestReplica::at_version(RELEASE_0_4);
+        let mut replica = TestReplica::at_version(NEWEST);
         assert_eq!(replica.apply(put), Outcome::Done);
         assert_eq!(replica.state.share_by_name("inbox").unwrap().settings, settings);
     }

@@ -45,7 +45,7 @@ impl TestCluster {
 #[test]
 fn the_first_mark_of_a_volume_counts_until_it_is_replaced() {
     let mut cluster = TestCluster::new();
-    assert_eq!(cluster.record_guid(2, 7, false), Outcome::Refused(CommandRefusal::OldVersion));
+
     assert_eq!(
         cluster.apply(Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST })),
         Outcome::Done

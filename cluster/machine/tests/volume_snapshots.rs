@@ -7,10 +7,10 @@ use holdfast_machine::command::{
     ClusterCommand, Command, ShadowCopyStep, ShareSettings, SnapshotId, SnapshotOrigin,
     SnapshotSchedule, SnapshotStep,
 };
-use holdfast_machine::outcome::CommandRefusal::{InUse, InvalidDeviceState, OldVersion};
+use holdfast_machine::outcome::CommandRefusal::{InUse, InvalidDeviceState};
 use holdfast_machine::outcome::Outcome::{self, Done, Refused};
 use holdfast_machine::state::ShadowCopy;
-use holdfast_machine::version::{NEWEST, RELEASE_0_2, WINDOWS_SERVICES};
+use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
 
 use common::replica::TestReplica;
@@ -56,7 +56,7 @@ impl TestReplica {
 }
 
 fn replica_with_set() -> TestReplica {
-    let mut replica = TestReplica::at_version(WINDOWS_SERVICES);
+    let mut replica = TestReplica::at_version(NEWEST);
     let settings = ShareSettings {
         name: "data".into(),
         volume: VOLUME,
@@ -78,8 +78,7 @@ fn replica_with_set() -> TestReplica {
 
 #[test]
 fn retention_counts_only_complete_snapshots_of_its_schedule() {
-    assert_eq!(TestReplica::at_version(RELEASE_0_2).schedule(1), Refused(OldVersion));
-    let mut replica = TestReplica::at_version(WINDOWS_SERVICES);
+    let mut replica = TestReplica::at_version(NEWEST);
     replica.schedule(1);
     replica.take(1, SnapshotOrigin::Manual);
     replica.take(2, EVERY_MINUTE);
@@ -94,7 +93,7 @@ fn retention_counts_only_complete_snapshots_of_its_schedule() {
 
 #[test]
 fn a_snapshot_with_a_time_in_the_future_does_not_stop_its_schedule() {
-    let mut replica = TestReplica::at_version(WINDOWS_SERVICES);
+    let mut replica = TestReplica::at_version(NEWEST);
     replica.schedule(1);
     replica.take(1_000_000, EVERY_MINUTE);
     replica.take(0, EVERY_MINUTE);

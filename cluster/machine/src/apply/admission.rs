@@ -64,7 +64,10 @@ impl StateTransition<'_> {
         if repeatable || self.write_set.is_some() || !self.state.is_active(incarnation) {
             return;
         }
-        debug_assert!(self.state.submit_histories.len() <= limits::NODES);
+        invariant!(
+            self.state.submit_histories.len() <= limits::NODES,
+            "only active nodes have a submit history"
+        );
         let history = self.state.submit_histories.entry(incarnation).or_default();
         history.record(self.submit.sequence, outcome.clone());
     }

@@ -53,7 +53,7 @@ impl StateTransition<'_> {
         guards: impl FnOnce() -> Vec<GuardAccess>,
         user: GuardUser,
     ) -> Option<WaitTarget> {
-        if !self.state.has_guards() || self.state.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
+        if !self.state.has_guards() {
             return None;
         }
         let mut guards = guards();

@@ -35,15 +35,16 @@ use crate::change::DirectoryChange;
 use crate::command::{ClusterCommand, Command, NodeIncarnation, SubmitId};
 use crate::effect::Effect;
 use crate::outcome::{CommandRefusal, Outcome};
-use crate::sometimes;
 use crate::state::{
     ApplyResult, ClusterState, GuardUser, NameKey, SortedLocks, WaitNumber, WaitTarget, WriteSet,
 };
+use crate::version::RELEASE_0_5;
+use crate::{inconsistency, invariant, sometimes};
 use admission::EntryAdmission;
 
 /// One entry being applied.
 pub(crate) struct StateTransition<'a> {
-    state: &'a mut ClusterState,
+    pub(crate) state: &'a mut ClusterState,
     /// The log index of the entry.
     index: u64,
     submit: SubmitId,
@@ -52,7 +53,7 @@ pub(crate) struct StateTransition<'a> {
     /// Files whose waiting requests are to be decided again.
     dirty_files: BTreeSet<FileKey>,
     /// Names that are free again, with the requests that waited for them.
-    freed_names: BTreeMap<NameKey, OrdSet<WaitNumber>>,
+    pub(crate) freed_names: BTreeMap<NameKey, OrdSet<WaitNumber>>,
     /// Closing opens and requests whose guards may be free now.
     woken: BTreeSet<GuardUser>,
     /// Present during a delegated step, whose entry is in no log.
@@ -63,7 +64,7 @@ pub(crate) struct StateTransition<'a> {
 
 /// The decision about a command that may wait.
 #[expect(clippy::large_enum_variant, reason = "lives no longer than a call")]
-enum CommandDecision {
+pub(crate) enum CommandDecision {
     Now(Outcome),
     Wait(WaitTarget),
 }
@@ -124,7 +125,8 @@ impl<'a> StateTransition<'a> {
     }
 
     fn execute(&mut self, command: &Command) -> Outcome {
-        if !command.is_supported_in(self.state.version()) {
+        // The programs before version 24 proposed only what their active version had.
+        if !command.is_supported_in(self.state.version().max(RELEASE_0_5)) {
             return Outcome::Refused(CommandRefusal::OldVersion);
         }
         if self.state.conflicting_delegation(self.submit, command).is_some() {
@@ -270,12 +272,15 @@ impl<'a> StateTransition<'a> {
             | Command::Lock { .. }
             | Command::SetDeletePending { .. }
             | Command::ReservePath { .. }
-            | Command::BeginRename { .. } => unreachable!("decided before"),
+            | Command::BeginRename { .. } => {
+                inconsistency::report("a command that may wait was not decided");
+                Err(CommandRefusal::InvalidParameter)
+            }
         }
     }
 
     /// The incarnation that submitted this entry.
-    fn submitter(&self) -> NodeIncarnation {
+    pub(crate) fn submitter(&self) -> NodeIncarnation {
         submitter_of(self.submit)
     }
 

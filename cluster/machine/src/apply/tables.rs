@@ -11,7 +11,7 @@ use crate::state::{FileState, Lease, LeaseId, Open, OpenBinding, guards_of_close
 
 impl StateTransition<'_> {
     /// The state of a file, created if there is none.
-    pub(super) fn file_mut(&mut self, key: FileKey) -> &mut FileState {
+    pub(crate) fn file_mut(&mut self, key: FileKey) -> &mut FileState {
         self.track_write(key);
         let ClusterState { files, overlay, .. } = &mut *self.state;
         // A delegated step that writes a file of the log is dropped afterwards. Until then, it works on a copy.
@@ -40,30 +40,59 @@ impl StateTransition<'_> {
 
     /// Adds an open to its file.
     pub(super) fn add_open(&mut self, file: FileKey, open: Open) {
+        invariant!(
+            self.state.file_of_open(open.id).is_none(),
+            "the id of an open is given out once"
+        );
+        invariant!(
+            open.lease_id()
+                .is_none_or(|id| self.state.lease(id).is_some_and(|(leased, _)| leased == file)),
+            "an open and its lease belong to the same file"
+        );
         self.state.indexes.link_open(file, &open);
         self.file_mut(file).opens.insert(open);
     }
 
     /// Changes an open in place.
     pub(super) fn update_open(&mut self, id: OpenId, change: impl FnOnce(&mut Open)) {
-        let Some(file) = self.state.file_of_open(id) else { return };
+        let Some(file) = self.state.file_of_open(id) else {
+            return inconsistency::report("an open is changed after its end");
+        };
         self.track_write(file);
         let ClusterState { files, indexes, .. } = &mut *self.state;
+        // A delegated step that writes an open of the log is dropped afterwards.
         let Some(state) = files.get_mut(&file) else { return };
         if let Some((before, open)) = Arc::make_mut(state).opens.update(id, change) {
+            invariant!(
+                open.generation >= before.generation,
+                "the generation of an open never falls"
+            );
+            invariant!(
+                open.bound_to() == before.bound_to()
+                    || before.bound_to().is_none() && open.generation > before.generation,
+                "a session gets only an open that nobody serves, and in a new generation"
+            );
             indexes.relink_open(file, &before, open);
         }
     }
 
     /// Changes the binding of an open, and only the indexes that follow from it. One entry may do this for hundreds of
     /// thousands of opens.
-    pub(super) fn bind_open(&mut self, id: OpenId, binding: OpenBinding) {
-        let Some(file) = self.state.file_of_open(id) else { return };
+    pub(crate) fn bind_open(&mut self, id: OpenId, binding: OpenBinding) {
+        let Some(file) = self.state.file_of_open(id) else {
+            return inconsistency::report("an open is changed after its end");
+        };
         self.track_write(file);
         let ClusterState { files, indexes, .. } = &mut *self.state;
         let Some(state) = files.get_mut(&file) else { return };
         let mut previous = None;
         Arc::make_mut(state).opens.update_binding(id, |open| {
+            invariant!(!open.is_closing(), "a closing open stays closing");
+            invariant!(
+                !matches!(binding, OpenBinding::Disconnected { .. })
+                    || open.timeout_millis().is_some(),
+                "only an open with a timeout waits for its client"
+            );
             previous = open.bound_to();
             indexes.unlink_binding(file, open);
             open.binding = binding;
@@ -77,7 +106,9 @@ impl StateTransition<'_> {
     /// Removes an open from its file, and returns both.
     pub(super) fn remove_open(&mut self, id: OpenId) -> Option<(FileKey, Open)> {
         let file = self.state.file_of_open(id)?;
-        let open = self.file_mut(file).opens.remove(id)?;
+        let open = self.file_mut(file).opens.remove(id);
+        invariant!(open.is_some(), "an open in the index is in its file");
+        let open = open?;
         self.state.indexes.unlink_open(file, &open);
         if open.is_closing() {
             self.wake_waiters_of(&guards_of_close(file, &open));
@@ -96,13 +127,24 @@ impl StateTransition<'_> {
         id: LeaseId,
         change: impl FnOnce(&mut FileState),
     ) {
-        if let Some(lease) = self.lease_of(file, id) {
-            self.state.indexes.unlink_lease(file, id, &lease);
+        let before = self.lease_of(file, id);
+        if let Some(lease) = &before {
+            self.state.indexes.unlink_lease(file, id, lease);
         }
         change(self.file_mut(file));
-        if let Some(lease) = self.lease_of(file, id) {
-            self.state.indexes.link_lease(file, id, &lease);
-        }
+        let Some(lease) = self.lease_of(file, id) else { return };
+        invariant!(!self.state.indexes.leases.contains_key(&id), "a lease belongs to one file");
+        invariant!(
+            before.is_none_or(
+                |before| before.breaking.is_none() || before.state.contains(lease.state)
+            ),
+            "a lease gains nothing during a break"
+        );
+        invariant!(
+            lease.breaking.is_none_or(|breaking| lease.state.contains(breaking.target())),
+            "a lease breaks to no more than it has"
+        );
+        self.state.indexes.link_lease(file, id, &lease);
     }
 
     fn lease_of(&self, file: FileKey, id: LeaseId) -> Option<Lease> {

@@ -7,8 +7,8 @@
 use imbl::OrdSet;
 
 use super::*;
+use crate::coverage;
 use crate::state::{WaitNumber, WaitTarget};
-use crate::{coverage, inconsistency};
 
 impl StateTransition<'_> {
     /// Decides the requests again that wait for dirty files, freed names and released guards, until there are none of these.
@@ -62,7 +62,7 @@ impl StateTransition<'_> {
     }
 
     /// Ends one wait with that outcome.
-    pub(super) fn resolve_wait(&mut self, number: WaitNumber, outcome: Outcome) {
+    pub(crate) fn resolve_wait(&mut self, number: WaitNumber, outcome: Outcome) {
         let Some(wait) = self.remove_wait(number) else { return };
         if let Some(history) = self.state.submit_histories.get_mut(&submitter_of(wait.submit)) {
             history.replace_outcome(wait.submit.sequence, outcome.clone());

@@ -32,11 +32,11 @@ impl StateTransition<'_> {
             WaitNumber(self.state.counters.wait)
         });
         let mut command = command.clone();
-        // A node that has not applied the activation of this version yet may name none. The wait is validated all the same.
+        // A command that names no version of its lookup is validated from here on.
         if !self.state.has_legacy_rule(LegacyRule::PartialValidation)
             && let Some(looked_up_at @ None) = command.looked_up_at_mut()
         {
-            *looked_up_at = self.state.name_version();
+            *looked_up_at = Some(self.state.name_version());
         }
         let deadline = self.contender_deadline(&command);
         let wait = WaitingRequest { submit: self.submit, target: wait_target, deadline, command };
@@ -68,6 +68,7 @@ impl StateTransition<'_> {
             }
             WaitTarget::Name(_) | WaitTarget::Guards(_) | WaitTarget::Lookup(_) => {}
         }
+        invariant!(!self.state.indexes.waits.contains_key(&wait.submit), "a request waits once");
         self.state.indexes.link_wait(number, &wait);
         self.state.waits.insert(number, Arc::new(wait));
     }

@@ -66,16 +66,3 @@ pub struct DeviceReport {
     /// The size of a shared device as this host sees it.
     pub size_bytes: Option<u64>,
 }
-
-impl DeviceReport {
-    /// The part of the report that a state machine before version 24 knows.
-    pub fn for_release_0_4(&self) -> DeviceReport {
-        DeviceReport {
-            is_replicated: self.is_replicated,
-            obstacle: self.obstacle.clone(),
-            is_behind: self.is_behind,
-            is_draining: self.is_draining,
-            ..DeviceReport::default()
-        }
-    }
-}

@@ -69,12 +69,12 @@ pub struct NodeIdentity {
     /// The clients through which this incarnation reaches its volumes, where the storage can evict a single client.
     ///
     /// Only fencers read this field and the next, and no decision of the state machine depends on them: replicas before
-    /// [`version::FENCE_DETAILS`] drop both. A fencer that lacks them obtains no proof.
+    /// version 22 drop both. A fencer that lacks them obtains no proof.
     pub storage_clients: Vec<StorageClient>,
     /// Timeout of the watchdog device that resets the host if this incarnation stops. 0: none.
     pub watchdog_seconds: u32,
     /// The name by which other nodes find this one, and which led to `peer_address` when it started. Empty if they use
-    /// the IP address. No decision depends on it, because replicas before [`version::DNS_NAMES`] drop it.
+    /// the IP address. No decision depends on it, because replicas before version 23 drop it.
     pub dns_name: String,
 }
 

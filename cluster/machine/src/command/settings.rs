@@ -2,8 +2,6 @@
 
 use holdfast_proto::types::{AccessMask, Sid};
 
-use crate::version::KERBEROS_KEYS;
-
 /// What a share lets a user or a group do.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ShareEntry {
@@ -25,16 +23,6 @@ pub struct UserSettings {
     /// SIDs of the user's groups in such lists, besides the groups that every user is in. Only with `sid`.
     pub groups: Vec<Sid>,
     pub kerberos_keys: KerberosKeys,
-}
-
-impl UserSettings {
-    /// Leaves out what a cluster does not store before it has this version.
-    pub fn for_version(mut self, version: u32) -> UserSettings {
-        if version < KERBEROS_KEYS {
-            self.kerberos_keys = KerberosKeys::default();
-        }
-        self
-    }
 }
 
 /// What the cluster keeps of a password. `Debug` shows none of it.
@@ -94,23 +82,6 @@ pub struct ClusterTimers {
     pub durable_max_millis: u64,
     /// Replaces [`crate::state::limits::LOST_OPENS_PER_ENTRY`] unless it is 0, so that simulations reach that limit.
     pub lost_opens_per_entry: u32,
-}
-
-impl ClusterTimers {
-    /// `break_ack_persistent_millis` of clusters that were bootstrapped before version 8 of the machine. A client that
-    /// wrote its cache back for longer lost the lease while it wrote.
-    const SHORT_BREAK_ACK_MILLIS: u64 = 60_000;
-
-    /// The timers from version 8 on.
-    pub(crate) fn with_longer_break_time(self) -> ClusterTimers {
-        match self.break_ack_persistent_millis {
-            ClusterTimers::SHORT_BREAK_ACK_MILLIS => ClusterTimers {
-                break_ack_persistent_millis: ClusterTimers::default().break_ack_persistent_millis,
-                ..self
-            },
-            _ => self,
-        }
-    }
 }
 
 impl Default for ClusterTimers {

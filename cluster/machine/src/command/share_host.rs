@@ -83,11 +83,4 @@ impl ShareSettings {
         check(self.file_mode, OWNER_FILE_MODE)?;
         check(self.directory_mode, OWNER_DIRECTORY_MODE)
     }
-
-    /// True if a setting of this module differs from its default.
-    pub(crate) fn has_host_settings(&self) -> bool {
-        self.file_mode.is_some()
-            || self.directory_mode.is_some()
-            || self.directory_leases != DirectoryLeases::Auto
-    }
 }

@@ -159,15 +159,6 @@ impl SharePolicy {
         problems
     }
 
-    /// True if a setting is in use that release 0.4.0 has introduced.
-    pub(crate) fn has_settings_of_release_0_4(&self) -> bool {
-        self.by_user_name.is_some()
-            || self.home_domain.is_some()
-            || self.unix_owners
-            || self.delete_forbidden_names
-            || self.keep_acls_after_chmod
-    }
-
     /// False for paths, and for the wildcards of DOS.
     pub fn is_valid_pattern(pattern: &str) -> bool {
         (1..=255).contains(&pattern.len()) && !pattern.contains(['/', '\\', '<', '>', '"'])

@@ -1,8 +1,17 @@
 //! Rules of earlier releases that later ones have replaced.
 //!
-//! Invariant: an entry does to the state what it did when it was written, and the same on every node of a rolling update.
-//! An old rule therefore applies for as long as a version before its replacement is active.
+//! Invariant: an entry does to the state what it did when it was written. An old rule therefore applies for as long as a version
+//! before its replacement is active. No node serves before version 24, so the rules of those versions only replay logs.
+//!
+//! Today's rules hand over in two ways. A check that an old release lacked is skipped with [`ClusterState::has_legacy_rule`].
+//! Anything else is a function of this module whose name begins with `legacy_`, and which does nothing in a state of today.
 
+mod activation;
+mod addresses;
+mod delegations;
+mod deletions;
+mod name_waits;
+mod reconnect_deadlines;
 mod sole_current_copy;
 mod step_waits;
 
@@ -40,7 +49,7 @@ pub(crate) enum LegacyRule {
     StreamBreaksByFile,
     /// A delegation covers the tree beneath its directory.
     TreeDelegation,
-    /// A rename that waits or runs can bring opens of other nodes into a delegated directory.
+    /// A rename that has waited can bring opens of other nodes into a delegated directory.
     DelegationAdmitsIncomingOpens,
     /// An open stays durable when its lease is withdrawn.
     DurabilityAfterWithdrawal,
@@ -56,6 +65,20 @@ pub(crate) enum LegacyRule {
     EagerTimeoutRestart,
     /// A floating address is removed although the host of its fenced holder may still have it.
     ImmediateAddressRemoval,
+    /// One entry ends all sessions of a lost node.
+    SessionsEndAtOnce,
+    /// The storage clients in a join have no limits.
+    UnlimitedStorageClients,
+    /// Nothing beneath a directory moves or waits when the directory is renamed.
+    NothingMovesWithDirectory,
+    /// A create does not advance the version of its directory.
+    CreatesAreNotCounted,
+    /// The state does not record that a file has lost a name.
+    LostNamesAreNotRecorded,
+    /// Successive leases with one key cannot be told apart.
+    LeasesWithoutInstance,
+    /// The record of a file that the log already has is skipped, and the other files are recorded.
+    CollidingFileIsSkipped,
     /// The epoch of a new lease advances even if no caching is granted.
     EpochWithoutCaching,
     /// There are no guards: each rule waits for some storage steps by itself, and no close waits.
@@ -67,10 +90,19 @@ pub(crate) enum LegacyRule {
     ExemptionOutlastsStreams,
     /// No delegation is granted beneath a directory that the requesting node itself has open with DELETE access.
     DeleteAccessBlocksDelegation,
-    /// The log names the node with the only current copy of a moving volume, and knows nothing of its data.
+    /// The DNS name in a join has no limit.
+    UnlimitedDnsName,
+    /// There are no more exclusive delegations than shared ones.
+    FewDelegations,
+    /// The stream of a directory is opened although the directory is delegated.
+    StreamsIgnoreDirectoryHolder,
+    /// The rename of a plain file recalls a delegation with its key, and those beneath that key.
+    FileRenameRecallsSubtree,
+    /// The state does not record when a holder of a delegation was lost.
+    HolderLossIsNotRecorded,
+    /// The log names the node with the only current copy of a moving volume, and knows nothing of its data. One host that cannot
+    /// mount the volume keeps all others from trying.
     SoleCurrentCopy,
-    /// One host that cannot mount a moving volume keeps all others from trying.
-    MountFailureOfAllHosts,
     /// Any obstacle of a node that attaches or detaches a moving volume ends its grant.
     RevocationAtAnyObstacle,
     /// The floating address of a fenced holder waits until its host has certainly removed it.
@@ -114,14 +146,25 @@ impl LegacyRule {
             | ReplayNeedsLease
             | AppInstanceByFile
             | EagerTimeoutRestart
-            | ImmediateAddressRemoval => RELEASE_0_3,
+            | ImmediateAddressRemoval
+            | SessionsEndAtOnce
+            | UnlimitedStorageClients
+            | NothingMovesWithDirectory
+            | CreatesAreNotCounted
+            | LostNamesAreNotRecorded
+            | LeasesWithoutInstance
+            | CollidingFileIsSkipped => RELEASE_0_3,
             EpochWithoutCaching
             | WaitsWithoutGuards
             | PartialValidation
             | ExemptionOutlastsStreams
-            | DeleteAccessBlocksDelegation => RELEASE_0_4,
+            | DeleteAccessBlocksDelegation
+            | UnlimitedDnsName
+            | FewDelegations
+            | StreamsIgnoreDirectoryHolder
+            | FileRenameRecallsSubtree
+            | HolderLossIsNotRecorded => RELEASE_0_4,
             SoleCurrentCopy
-            | MountFailureOfAllHosts
             | RevocationAtAnyObstacle
             | AddressAwaitsExpiry
             | MoveForgetsConnections

@@ -1,11 +1,16 @@
 //! The storage steps for which each rule waits before version 23. Since then, one check of the guards precedes all rules.
 
+use std::collections::BTreeSet;
+
 use holdfast_proto::types::{AccessMask, FileKey, OpenId};
 
 use super::LegacyRule;
+use crate::apply::CommandDecision;
 use crate::command::{FileLocation, OpenTerms};
-use crate::outcome::DutyKind;
-use crate::state::{ClusterState, FileState, Intent, NameHolder, NameKey, SubtreeItem, WaitTarget};
+use crate::outcome::{CommandRefusal, DutyKind};
+use crate::state::{
+    ClusterState, FileState, Intent, NameHolder, NameKey, Open, SubtreeItem, WaitTarget,
+};
 
 /// A state whose version has no guards.
 #[derive(Clone, Copy)]
@@ -18,6 +23,34 @@ impl ClusterState {
         rule: impl FnOnce(StepWaits<'_>) -> Option<WaitTarget>,
     ) -> Option<WaitTarget> {
         self.has_legacy_rule(LegacyRule::WaitsWithoutGuards).then(|| rule(StepWaits(self)))?
+    }
+
+    /// True if the file has a storage step, and no guard shows that.
+    pub(crate) fn legacy_has_step(&self, key: FileKey) -> bool {
+        let has_step = |file: &FileState| file.duty.is_some() || file.overwriting.is_some();
+        self.has_legacy_rule(LegacyRule::WaitsWithoutGuards)
+            && (self.file(key).is_some_and(has_step) || self.staged_intent(key).is_some())
+    }
+
+    /// The first storage step among the `items` beneath a rename delays or refuses it. An open that no step concerns decides at
+    /// once. `None`: there is no step, or it has guards.
+    pub(crate) fn legacy_decide_steps_beneath(
+        &self,
+        items: &[SubtreeItem],
+        stays_behind: &dyn Fn(&Open) -> bool,
+    ) -> Option<CommandDecision> {
+        if !self.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
+            return None;
+        }
+        let steps = StepWaits(self);
+        let step = *items.iter().find(|item| !matches!(item, SubtreeItem::Open(_)))?;
+        let is_decisive =
+            |open: &Open| stays_behind(open) && steps.for_name(&open.location).is_none();
+        let files: BTreeSet<FileKey> = self.files_of_opens(items).collect();
+        let is_refused = !self.has_legacy_rule(LegacyRule::StepBeneathRefusesRename)
+            && files.iter().any(|file| self.has_unbreakable_open(*file, &is_decisive));
+        let blocker = steps.for_step_beneath(step).filter(|_| !is_refused);
+        Some(blocker.map_or(CommandRefusal::AccessDenied.into(), CommandDecision::Wait))
     }
 }
 
@@ -124,7 +157,7 @@ impl<'s> StepWaits<'s> {
     }
 
     /// The end of a step beneath a renamed directory. None if the step refuses the rename instead.
-    pub fn for_step_beneath(self, step: SubtreeItem) -> Option<WaitTarget> {
+    fn for_step_beneath(self, step: SubtreeItem) -> Option<WaitTarget> {
         let (target, refusing_rule) = match step {
             SubtreeItem::Open(_) => return None,
             SubtreeItem::Intent(id) => {

@@ -7,7 +7,6 @@
 use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::state::{ClusterState, NodeRecord};
-use crate::version;
 
 /// Records that a node has a volume.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -33,13 +32,7 @@ impl ClusterState {
 
     /// True if a failed coherence test is only a warning, because an older program has served the volume.
     pub fn is_exempt_from_coherence(&self, volume: VolumeId) -> bool {
-        if self.version() >= version::COHERENCE {
-            let cluster = self.cluster.as_ref();
-            return cluster.is_some_and(|cluster| cluster.exempt_volumes.contains(&volume));
-        }
-        // A new cluster keeps the first version until all its initial members run.
-        let is_old = |record: &NodeRecord| record.identity.supported_version() < version::COHERENCE;
-        self.version() > version::FIRST || self.nodes().any(|(_, record)| is_old(record))
+        self.cluster.as_ref().is_some_and(|cluster| cluster.exempt_volumes.contains(&volume))
     }
 
     /// See [`CoherenceRecord::has_other_storage`].
@@ -64,8 +57,7 @@ impl ClusterState {
         if running_nodes().any(|(id, _)| has_passed(id)) {
             return running_nodes().any(|(id, record)| has_passed(id) && is_own_host(record));
         }
-        let has_volume =
-            |id| self.version() < version::COHERENCE || self.coherence_record(volume, id).is_some();
+        let has_volume = |id| self.coherence_record(volume, id).is_some();
         let with_volume =
             running_nodes().filter(|(id, _)| has_volume(*id)).map(|(_, record)| record);
         with_volume.min_by_key(|record| record.incarnation).is_some_and(is_own_host)

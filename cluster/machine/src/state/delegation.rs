@@ -3,7 +3,7 @@
 //! A delegation names its directory by key and covers the names and files directly in it, so that it does not depend on
 //! any path. No other node may open, create or rename anything there, or open the directory itself, until the holder
 //! has returned the delegation or is fenced. A delegation of a [tree](super::tree_delegation) also covers all
-//! directories beneath, as every delegation did before version 22.
+//! directories beneath.
 //!
 //! Each file is in exactly one state. Files that have a row in the replicated state are decided in the log, also for
 //! the holder. The holder keeps all others in its delegated state, in memory, and records a file in the log before it
@@ -15,7 +15,6 @@ use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
 use crate::command::{ClusterCommand, Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::legacy::LegacyRule;
-use crate::version::{PROMPT_RECALLS, WIDE_DELEGATION};
 
 /// What a delegation covers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -92,34 +91,19 @@ impl ClusterState {
         self.delegations.get(&dir)
     }
 
-    /// True if a delegation covers one directory, and not the tree beneath it.
-    pub fn delegates_by_directory(&self) -> bool {
-        !self.has_legacy_rule(LegacyRule::TreeDelegation)
-    }
-
     /// The delegated directories that cover `location`, or are `file` itself.
     pub(crate) fn delegations_covering(
         &self,
         location: &FileLocation,
         file: Option<FileKey>,
     ) -> impl Iterator<Item = FileKey> {
-        let (tree, directory) = match self.delegates_by_directory() {
-            true => (None, Some(location.listing_directory())),
-            false => (Some(location.enclosing_directories()), None),
-        };
-        let covering = tree.into_iter().flatten().chain(directory).chain(file);
-        let members = directory.into_iter().chain(file);
-        covering
+        let directories = [location.listing_directory()].into_iter().chain(file);
+        let covering = directories
+            .clone()
             .filter(|dir| self.delegations.contains_key(dir))
             .chain(self.delegated_trees_above(location))
-            .chain(members.filter_map(|dir| self.tree_of_member(dir)))
-            .take(self.delegation_search_limit())
-    }
-
-    /// The most delegations that a search returns. Before version 22 only the first one was considered, and old entries
-    /// must be applied as they were then.
-    fn delegation_search_limit(&self) -> usize {
-        if self.delegates_by_directory() { usize::MAX } else { 1 }
+            .chain(directories.filter_map(|dir| self.tree_of_member(dir)));
+        self.legacy_covering_tree_or(location, covering)
     }
 
     /// The exclusive delegation that covers `location`, with its directory.
@@ -158,7 +142,8 @@ impl ClusterState {
             let shared = Some(location.listing_directory())
                 .filter(|dir| self.may_have_unknown_claims(*dir, submitter));
             // The holder of a directory may have it open, and its streams depend on that.
-            let is_stream = location.is_stream() && self.version() >= WIDE_DELEGATION;
+            let is_stream = location.is_stream()
+                && !self.has_legacy_rule(LegacyRule::StreamsIgnoreDirectoryHolder);
             let file = if is_stream { Some(location.parent) } else { file };
             self.delegations_covering(location, file).find(conflicts).or(shared)
         };
@@ -175,22 +160,20 @@ impl ClusterState {
                 // date.
                 let beneath_source = || {
                     // Saves the rename of a plain file a look at every delegation.
-                    let is_plain_file = self.version() >= WIDE_DELEGATION
-                        && !self.file(file).is_some_and(FileState::is_directory);
+                    let is_plain_file = !self.file(file).is_some_and(FileState::is_directory)
+                        && !self.has_legacy_rule(LegacyRule::FileRenameRecallsSubtree);
                     if is_plain_file {
                         return None;
                     }
-                    self.delegations_in_subtree(file)
-                        .next()
-                        .or_else(|| self.tree_with_moving_directory(open.open, to))
+                    let within = self.delegations_within(file).next().map(|(dir, _)| dir);
+                    within.or_else(|| self.tree_with_moving_directory(open.open, to))
                 };
                 conflict_at(to, *replace)
                     .or_else(beneath_source)
                     .or_else(|| self.delegation_receiving_foreign_opens(submitter, file, to))
             }
-            Command::WatchTree { open } if !self.forwards_changes() => {
-                let file = self.file_of_open(open.open)?;
-                self.delegations_in_subtree(file).find(conflicts)
+            Command::WatchTree { open } => {
+                self.legacy_delegations_in_watch(open.open).find(conflicts)
             }
             Command::Cluster(command) => self.delegation_under_removed_share(command),
             _ => None,
@@ -221,17 +204,13 @@ impl ClusterState {
     pub fn subtree_to_recall(&self, command: &Command, blocking: FileKey) -> Option<FileKey> {
         let (_, delegation) = self.delegations().find(|(dir, _)| *dir == blocking)?;
         let top = match command {
-            Command::WatchTree { open } | Command::BeginRename { open, .. } => {
-                self.file_of_open(open.open)?
-            }
+            Command::BeginRename { open, .. } => self.file_of_open(open.open)?,
             Command::Cluster(
                 ClusterCommand::RemoveShare { .. } | ClusterCommand::ChangeSettings { .. },
             ) => delegation.location.volume_root().dir,
             _ => return None,
         };
-        (self.version() >= PROMPT_RECALLS
-            && (top == blocking || is_beneath(&delegation.location, top)))
-        .then_some(top)
+        (top == blocking || is_beneath(&delegation.location, top)).then_some(top)
     }
 
     /// The delegation that covers `to`, if renaming `file` there would move opens of other nodes than `renamer` into it.
@@ -267,11 +246,6 @@ impl ClusterState {
             .map(|(dir, _)| dir)
     }
 
-    /// The delegated directories that are `dir` or lie beneath it.
-    fn delegations_in_subtree(&self, dir: FileKey) -> impl Iterator<Item = FileKey> {
-        self.delegations_within(dir).map(|(key, _)| key).take(self.delegation_search_limit())
-    }
-
     /// True if `dir` can be delegated to `candidate`, or its delegation renewed: no other node has an open, a storage
     /// step or a waiting request there.
     pub fn can_delegate(
@@ -280,33 +254,27 @@ impl ClusterState {
         dir: FileKey,
         location: &FileLocation,
     ) -> bool {
-        let overlapping = match self.delegates_by_directory() {
-            true => self.delegation(dir).map(|_| dir),
-            false => self
-                .delegations_covering(location, Some(dir))
-                .chain(self.delegations_in_subtree(dir))
-                .next(),
+        if let Some(is_possible) = self.legacy_can_delegate(candidate, dir, location) {
+            return is_possible;
+        }
+        let is_available = match self.delegation(dir) {
+            Some(delegation) => delegation.holder == candidate,
+            None => self.has_room_for_delegation(),
         };
-        let is_renewal = overlapping == Some(dir) && self.delegations[&dir].holder == candidate;
-        let is_available = (overlapping.is_none() && self.has_room_for_delegation() || is_renewal)
-            && !self.is_delegated_tree(dir)
-            && !self.is_in_delegated_tree(dir, location);
-        let is_covered = |item| self.is_covered_by_delegation(item, dir);
+        let is_covered = |item| self.is_directly_in(item, dir);
         self.is_active(candidate)
             && is_available
+            && !self.is_delegated_tree(dir)
+            && !self.is_in_delegated_tree(dir, location)
             && !self.is_shared_with_others(dir, candidate)
             && self.is_location_stable(candidate, dir, location)
-            && !self.watch_forbids_delegation(location, candidate)
             && self.is_used_only_by(candidate, dir, is_covered)
             && !self.has_foreign_waiters(candidate, dir)
-            && !self
-                .has_incoming_foreign_opens(candidate, dir, |item| self.is_directly_in(item, dir))
+            && !self.has_incoming_foreign_opens(candidate, dir, is_covered)
     }
 
     pub(super) fn has_room_for_delegation(&self) -> bool {
-        let is_wide = self.version() >= WIDE_DELEGATION;
-        self.delegations.len()
-            < if is_wide { limits::DELEGATIONS } else { limits::SHARED_DELEGATIONS }
+        self.delegations.len() < limits::DELEGATIONS
     }
 
     /// True if a covered storage step beneath `dir` concerns a file that other nodes than `candidate` have open. If it is a
@@ -323,8 +291,7 @@ impl ClusterState {
                 .is_some_and(|record| !self.is_used_only_by(candidate, record.file(), |_| true)),
             _ => false,
         };
-        !self.has_legacy_rule(LegacyRule::DelegationAdmitsIncomingOpens)
-            && self.subtree_items(dir).take(limits::DELEGATION_SCAN_ITEMS).any(brings_foreign_opens)
+        self.subtree_items(dir).take(limits::DELEGATION_SCAN_ITEMS).any(brings_foreign_opens)
     }
 
     /// False if another node may be about to open the directory that it has just created, or to move it.
@@ -335,8 +302,7 @@ impl ClusterState {
         location: &FileLocation,
     ) -> bool {
         let mut directories = location.enclosing_directories().chain([dir]);
-        let may_move = self.delegates_by_directory()
-            && directories.any(|dir| self.may_have_pending_rename(candidate, dir));
+        let may_move = directories.any(|dir| self.may_have_pending_rename(candidate, dir));
         self.reservation(&NameKey::of(location)).is_none() && !may_move
     }
 
@@ -365,11 +331,6 @@ impl ClusterState {
             || commands.next().is_some()
     }
 
-    /// True if a delegation of `dir` would cover `item`, which is at any depth beneath `dir`.
-    fn is_covered_by_delegation(&self, item: SubtreeItem, dir: FileKey) -> bool {
-        !self.delegates_by_directory() || self.is_directly_in(item, dir)
-    }
-
     /// True if an open or a storage step concerns a name directly in `dir`.
     pub(super) fn is_directly_in(&self, item: SubtreeItem, dir: FileKey) -> bool {
         self.has_location(item, |location| location.listing_directory() == dir)
@@ -393,7 +354,7 @@ impl ClusterState {
     }
 
     /// True if [`Self::find_foreign_use`] finds nothing. False if there is too much beneath `dir` to check.
-    pub(super) fn is_used_only_by(
+    pub(crate) fn is_used_only_by(
         &self,
         incarnation: NodeIncarnation,
         dir: FileKey,
@@ -434,7 +395,7 @@ impl ClusterState {
 
     /// True if a request of another incarnation waits for something beneath `dir`, or if there are too many waiting
     /// requests to check. Such a request could be decided while the directory is delegated.
-    pub(super) fn has_foreign_waiters(&self, incarnation: NodeIncarnation, dir: FileKey) -> bool {
+    pub(crate) fn has_foreign_waiters(&self, incarnation: NodeIncarnation, dir: FileKey) -> bool {
         let mut waits = self.waits();
         let concerns = |command: &Command| match command {
             Command::OpenFile { location, file, .. } => is_beneath(location, dir) || *file == dir,
@@ -489,10 +450,6 @@ impl ClusterState {
     pub(crate) fn check_delegations(&self) -> Result<(), InvariantViolation> {
         for (dir, delegation) in self.delegations() {
             let holder = delegation.holder;
-            let covering = self.delegations_covering(&delegation.location, None).next();
-            if !self.delegates_by_directory() && covering.is_some_and(|covering| covering != dir) {
-                return Err(violation!("{dir} and {covering:?} are delegated, and overlap"));
-            }
             if self.is_fenced_on(holder, dir.volume) {
                 return Err(violation!("{dir} is delegated to {holder:?}, which is fenced"));
             }
@@ -506,8 +463,7 @@ impl ClusterState {
                 DelegationScope::Tree => true,
                 // The holder of a subdirectory may have recorded such an open.
                 DelegationScope::Directory => {
-                    self.is_covered_by_delegation(item, dir)
-                        && !self.is_read_only_directory_open(item)
+                    self.is_directly_in(item, dir) && !self.is_read_only_directory_open(item)
                 }
             };
             if delegation.shared_since.is_none()

@@ -28,7 +28,7 @@ pub const ADDRESSES: usize = 256;
 pub const STALE_CONNECTIONS: usize = 16_384;
 /// Exclusive delegations.
 pub const DELEGATIONS: usize = 16_384;
-/// Shared delegations, and exclusive ones before version 23.
+/// Shared delegations.
 pub const SHARED_DELEGATIONS: usize = 4_096;
 /// Members of all delegated trees.
 pub const TREE_MEMBERS: usize = 65_536;
@@ -42,8 +42,6 @@ pub const NARROWED_PARTS: usize = 128;
 pub const PROMISED_DELETIONS: usize = 1_024;
 /// Ids that come with each delegation. At 1,000 delegations a second, [`OPEN_ID_END`] is reached after eight years.
 pub const DELEGATED_IDS: u64 = 1 << 18;
-/// Ids that came with each delegation of a tree, before version 22.
-pub const TREE_DELEGATED_IDS: u64 = 1 << 24;
 /// Opens of a file in the delegated state. With the next two limits, its state always fits into one entry.
 pub const DELEGATED_FILE_OPENS: usize = 32;
 /// Byte-range locks of a file in the delegated state.

@@ -3,8 +3,7 @@
 //! Invariant: pure. The state before an entry and the entry determine the state after it, on every node and at any
 //! time. Nothing here depends on clocks, I/O, randomness, the order of a hash map or the node that it runs on.
 //!
-//! Invalid commands are refused. Only invariants of the state itself are asserted, because a panic would stop every
-//! replica at the same entry.
+//! Invalid, late and repeated commands are refused. Only what no command can cause is asserted ([`crate::inconsistency`]).
 
 mod address;
 mod coherence;

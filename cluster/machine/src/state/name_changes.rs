@@ -9,7 +9,6 @@ use imbl::OrdMap;
 use super::{ClusterState, NameDigest, WaitNumber, WaitTarget, guards_of_path};
 use crate::command::{Command, FileLocation, NameVersion, SubmitId};
 use crate::legacy::LegacyRule;
-use crate::version::LOOKUP_VALIDATION;
 
 /// At least this many changes are remembered. An older lookup counts as out of date, unless its path is reserved.
 const RETAINED_CHANGES: u64 = 1_024;
@@ -149,13 +148,13 @@ impl Command {
 }
 
 impl ClusterState {
-    /// What a node reads before it looks a path up. None until every node supports it.
-    pub fn name_version(&self) -> Option<NameVersion> {
-        (self.version() >= LOOKUP_VALIDATION).then(|| NameVersion {
+    /// What a node reads before it looks a path up.
+    pub fn name_version(&self) -> NameVersion {
+        NameVersion {
             replicated: self.name_changes.count,
             delegated: self.overlay.as_ref().map_or(0, |delegated| delegated.name_changes.count),
             reservation: None,
-        })
+        }
     }
 
     /// Like [`Self::name_version`], for a lookup under the [`Command::ReservePath`] of `submit`. None until that has its turn,
@@ -163,8 +162,7 @@ impl ClusterState {
     pub fn reserved_name_version(&self, submit: SubmitId) -> Option<NameVersion> {
         let number = *self.indexes.waits.get(&submit)?;
         let is_granted = matches!(self.waits.get(&number)?.target, WaitTarget::Lookup(_));
-        let version = self.name_version().filter(|_| is_granted)?;
-        Some(NameVersion { reservation: Some(number), ..version })
+        is_granted.then(|| NameVersion { reservation: Some(number), ..self.name_version() })
     }
 
     /// True if a name that a lookup at `version` has not found was given to a file since. Other changes leave it missing.
@@ -177,7 +175,7 @@ impl ClusterState {
 
     /// Records that `file` has lost a name, or that names in this directory may have changed outside the log.
     pub(crate) fn record_name_change(&mut self, file: FileKey) {
-        if self.version() >= LOOKUP_VALIDATION {
+        if !self.has_legacy_rule(LegacyRule::LostNamesAreNotRecorded) {
             self.name_changes.record(file);
         }
     }

@@ -14,6 +14,7 @@ use crate::command::{
     ClusterTimers, Command, DomainInfo, DomainSettings, FileLocation, LeaseInstance, LeaseName,
     MachineAccount, OpenRef, ShareSettings,
 };
+use crate::legacy::LegacyRule;
 use crate::outcome::{DutyKind, Outcome};
 use crate::version;
 
@@ -400,9 +401,9 @@ impl ClusterState {
     }
 
     /// The directory above `location` that a node is renaming on the storage. Until that ends, the path of `location`
-    /// may be out of date. Always none before version 22, in which nothing beneath such a directory was open.
+    /// may be out of date.
     pub fn moving_directory_above(&self, location: &FileLocation) -> Option<FileKey> {
-        if self.version() < version::RENAME_MOVES_OWN_OPENS {
+        if self.has_legacy_rule(LegacyRule::NothingMovesWithDirectory) {
             return None;
         }
         let is_moving = |dir: &FileKey| {

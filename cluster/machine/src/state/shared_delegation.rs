@@ -7,7 +7,6 @@ use holdfast_proto::types::{FileKey, Incarnation, NodeId};
 
 use super::{ClusterState, Delegation, limits};
 use crate::command::{FileLocation, NodeIncarnation};
-use crate::version::SHARED_DELEGATION;
 
 impl ClusterState {
     pub fn shared_delegation(&self, dir: FileKey, holder: NodeIncarnation) -> Option<&Delegation> {
@@ -48,8 +47,7 @@ impl ClusterState {
         dir: FileKey,
         location: &FileLocation,
     ) -> bool {
-        self.version() >= SHARED_DELEGATION
-            && self.delegation(dir).is_none()
+        self.delegation(dir).is_none()
             && self.shared_delegation(dir, candidate).is_none()
             && !self.is_in_delegated_tree(dir, location)
             && self.shared_delegations.len() < limits::SHARED_DELEGATIONS

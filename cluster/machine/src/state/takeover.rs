@@ -9,9 +9,8 @@ use holdfast_proto::types::{FileKey, OpenId, SessionId};
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, Open};
 use crate::command::{Command, OpenRef};
-use crate::legacy::LegacyRule;
+
 use crate::log_time::LogTime;
-use crate::version::TAKEOVER_BY_CLIENT;
 
 /// An open that expires sooner is not taken over, because provisional opens do not expire.
 const REMAINING_MILLIS_MIN: u64 = 10_000;
@@ -27,7 +26,7 @@ impl ClusterState {
         let is_valid =
             eligible(*open).is_some_and(|open| self.check_reconnect(open, reconnect).is_ok());
         // A client that cannot reclaim one open must not hold up the files of the others.
-        if !is_valid || self.version() < TAKEOVER_BY_CLIENT {
+        if !is_valid {
             return Vec::new();
         }
         let opens = self.disconnected_opens(*client_guid).filter_map(eligible);
@@ -59,14 +58,8 @@ impl ClusterState {
         let session = self.session(session)?;
         // A new node might not find the file, and the step may end the open.
         let is_moving = self.moving_directory_above(&open.location).is_some();
-        let is_in_step = match self.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
-            true => {
-                file.duty.is_some()
-                    || file.overwriting.is_some()
-                    || self.staged_intent(key).is_some()
-            }
-            false => !is_moving && self.is_guarded(&open.location, key),
-        };
+        let is_in_step =
+            !is_moving && self.is_guarded(&open.location, key) || self.legacy_has_step(key);
         // What other opens and requests may do depends on whether this open is connected.
         let is_uncontended =
             file.open_count() == 1 && file.waiters.is_empty() && !is_in_step && !is_moving;

@@ -95,7 +95,7 @@ impl ClusterState {
     /// or would wait, or if the file may be in the delegated state of another incarnation than `incarnation`.
     pub fn allows_transient(&self, incarnation: NodeIncarnation, open: TransientOpen<'_>) -> bool {
         let TransientOpen { terms, file, location, .. } = open;
-        let is_state_visible = match open.directory && self.delegates_by_directory() {
+        let is_state_visible = match open.directory {
             true => !self.may_be_changed_by_others(incarnation, file, location),
             false => self.delegations_covering(location, Some(file)).all(|dir| {
                 self.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation)

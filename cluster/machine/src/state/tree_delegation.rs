@@ -9,7 +9,6 @@ use holdfast_proto::types::{FileKey, OpenId};
 use super::{ClusterState, Delegation, DelegationScope, SubtreeItem, is_beneath};
 use crate::command::{Command, FileLocation, NodeIncarnation};
 use crate::outcome::DutyKind;
-use crate::version::WIDE_DELEGATION;
 
 impl ClusterState {
     pub(super) fn is_delegated_tree(&self, dir: FileKey) -> bool {
@@ -63,13 +62,12 @@ impl ClusterState {
                 && !self.has_foreign_waiters(candidate, top)
                 && !self.has_incoming_foreign_opens(candidate, top, |_| true)
         };
-        self.version() >= WIDE_DELEGATION
-            && self.is_active(candidate)
+        self.is_active(candidate)
             && (self.has_room_for_delegation() || self.delegation(top).is_some())
             && self.delegated_trees_above(location).all(|tree| tree == top)
             && self.tree_of_member(top).is_none()
             && self.is_location_stable(candidate, top, location)
-            && !self.watch_forbids_delegation(location, candidate)
+            && !self.legacy_watch_forbids_delegation(location, candidate)
             && holds_all_within()
             && is_only_user()
             && !self.has_directory_rename_in(top)

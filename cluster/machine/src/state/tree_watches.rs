@@ -7,7 +7,6 @@ use holdfast_proto::types::FileKey;
 
 use super::ClusterState;
 use crate::command::{FileLocation, NodeIncarnation};
-use crate::legacy::LegacyRule;
 
 /// The watch of a tree whose client is connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,11 +16,6 @@ pub struct TreeWatch {
 }
 
 impl ClusterState {
-    /// True once every node can read forwarded changes, so that delegations and staged creates go on beneath the watch of a tree.
-    pub fn forwards_changes(&self) -> bool {
-        !self.has_legacy_rule(LegacyRule::TreeWatchNeedsEntries)
-    }
-
     /// The watches of the trees of `directories`.
     pub fn tree_watches(
         &self,
@@ -43,15 +37,6 @@ impl ClusterState {
     /// True if a client on another incarnation than `except` watches a tree that contains `location`.
     pub fn is_watched_from_above(&self, location: &FileLocation, except: NodeIncarnation) -> bool {
         self.tree_watches(location.enclosing_directories()).any(|watch| watch.server != except)
-    }
-
-    /// True if `candidate` could not notify a watch of what it changes at `location` under a delegation.
-    pub(super) fn watch_forbids_delegation(
-        &self,
-        location: &FileLocation,
-        candidate: NodeIncarnation,
-    ) -> bool {
-        !self.forwards_changes() && self.is_watched_from_above(location, candidate)
     }
 
     /// The incarnations that may change something beneath `top` without the log.

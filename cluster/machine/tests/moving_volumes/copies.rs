@@ -189,7 +189,7 @@ fn a_host_that_differs_from_the_server_is_no_standby_but_the_last_resort() {
 #[test]
 fn an_update_keeps_the_mark_of_the_only_current_copy() {
     let mut cluster = TestCluster::in_version(RELEASE_0_4);
-    assert_eq!(cluster.step(1, report(true)), Outcome::Refused(CommandRefusal::OldVersion));
+
     let serve = VolumeStep::Serve { generation: None };
     cluster.run(&[
         (1, disconnected()),

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{MovingVolume, OwnerPhase};
-use holdfast_machine::version::{self, NEWEST};
+use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
 
 use common::two_nodes::{TestCluster, client, in_dir};
@@ -111,12 +111,6 @@ impl TestCluster {
         }
         self.expect_grant(1, open).open
     }
-}
-
-#[test]
-fn an_older_version_has_no_moving_volumes() {
-    let mut cluster = TestCluster::in_version(version::newest_up_to(version::MOVING_VOLUMES - 1));
-    assert_eq!(cluster.step(1, report(false)), Outcome::Refused(CommandRefusal::OldVersion));
 }
 
 #[test]

@@ -639,7 +639,7 @@ fn a_directory_is_opened_only_between_the_storage_steps_that_are_decided_alone()
 fn a_delegated_rename_outdates_earlier_lookups_of_its_file() {
     let mut machine = machine(false);
     let look_up = |machine: &DelegatedMachine, durability| {
-        let looked_up_at = machine.merged_state().name_version();
+        let looked_up_at = Some(machine.merged_state().name_version());
         let terms = plain_terms(machine, AccessMask::DELETE);
         open_file(OpenTerms { looked_up_at, durability, ..terms }, FILE)
     };

@@ -49,7 +49,7 @@ impl<'a> LookupAttempts<'a> {
         {
             return Ok(Some(version));
         }
-        Ok(self.ctx.node.cluster.state().name_version())
+        Ok(Some(self.ctx.node.cluster.state().name_version()))
     }
 
     /// Ends the reservation of this attempt, unless its command has taken its place.

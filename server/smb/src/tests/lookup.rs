@@ -224,7 +224,7 @@ async fn a_create_succeeds_although_a_delegation_ends_during_each_lookup() {
     let request =
         CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..open_request("f") };
     expect_created(&mut client, request).await;
-    assert!(node.cluster.state().name_version().unwrap().replicated > 1);
+    assert!(node.cluster.state().name_version().replicated > 1);
 }
 
 #[tokio::test]

@@ -51,7 +51,8 @@ impl CommandSource<'_> {
         let own = view.waits().filter(|(_, wait)| wait.submit.node == own_node);
         let reserved =
             self.any_of(own.filter_map(|(_, wait)| view.reserved_name_version(wait.submit)));
-        reserved.or(view.name_version()).or(unsupported)
+        let current = (view.version() >= since::LOOKUP_VALIDATION).then(|| view.name_version());
+        reserved.or(current).or(unsupported)
     }
 
     pub(super) fn session(&mut self) -> Option<(SessionId, ClientGuid)> {

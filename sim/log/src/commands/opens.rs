@@ -31,7 +31,9 @@ impl<'a> CommandSource<'a> {
 
     /// The version at which a directory is found empty.
     fn empty_at(&mut self, file: FileKey) -> Option<DirectoryVersion> {
-        let current = self.view.directory_version(file).filter(|_| self.tree.is_directory(file));
+        let is_counted =
+            self.tree.is_directory(file) && self.view.version() >= since::EMPTINESS_VALIDATION;
+        let current = self.view.directory_version(file).filter(|_| is_counted);
         current.or(self.has_defect().then(DirectoryVersion::default))
     }
 

@@ -316,7 +316,11 @@ pub fn check_transient_open(step: &LogTransition<'_>) -> Result<()> {
         Outcome::Waiting(_) if !directory => false,
         _ => return Ok(()),
     };
-    // A transient open overtakes waiting requests, and respects guards in every version.
+    // No node serves in the versions without guards, so none asks.
+    if !step.has_version(since::GUARDS) {
+        return Ok(());
+    }
+    // A transient open overtakes waiting requests, and respects guards.
     if guards::has_guard_users(before) && !names::is_changing(before, location) {
         return Ok(());
     }
@@ -328,7 +332,7 @@ pub fn check_transient_open(step: &LogTransition<'_>) -> Result<()> {
         let of_name = super::delegations::holder_at(before, location);
         let of_content = before.delegation(*file).map(|it| it.holder);
         // Only the holder of both can create or delete a directory.
-        let holder = match *directory && step.has_version(since::DELEGATION_BY_DIRECTORY) {
+        let holder = match *directory {
             true if super::delegations::trees_above(before, location).next().is_some() => of_name,
             true => of_name.filter(|_| of_name == of_content),
             false => of_name.or(of_content),

@@ -65,8 +65,11 @@ impl NameChanges {
 
     pub fn check(&mut self, step: &LogTransition<'_>) -> Result<()> {
         let LogTransition { before, after, .. } = step;
-        ensure!(before.name_version().is_some() == step.has_version(since::LOOKUP_VALIDATION));
-        let Some(version) = after.name_version() else { return Ok(()) };
+        let version = after.name_version();
+        if after.version() < since::LOOKUP_VALIDATION {
+            ensure!(version.replicated == 0, "an old version records changes of names");
+            return Ok(());
+        }
         let mut changed: Vec<FileKey> = before.delegations().map(|(dir, _)| dir).collect();
         changed.retain(|dir| before.delegation(*dir).is_some() && after.delegation(*dir).is_none());
         if let Some(Command::DelegateTree { .. }) = step.successful_command() {
@@ -85,7 +88,7 @@ impl NameChanges {
                 Some(DutyKind::CheckEmpty { .. }) | None => {}
             }
         }
-        let earlier = before.name_version().map_or(0, |version| version.replicated);
+        let earlier = before.name_version().replicated;
         let added = added_name(step).filter(|_| step.has_version(since::GUARDS));
         ensure!(version.replicated == earlier + changed.len() as u64 + u64::from(added.is_some()));
         self.files.extend(changed.into_iter().map(|file| (file, version.replicated)));

@@ -257,7 +257,8 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
     {
         let may_be_deleted =
             opens_of(before, location.parent).any(|open| open.access.contains(AccessMask::DELETE));
-        ensure!((version != earlier) == (may_be_deleted && !location.is_stream()));
+        let is_counted = !location.is_stream() && step.has_version(since::EMPTINESS_VALIDATION);
+        ensure!((version != earlier) == (may_be_deleted && is_counted));
     }
     let Some((file, open)) = step.named_open() else { return Ok(()) };
     let was_pending = before.is_delete_pending_at(file, &open.location);

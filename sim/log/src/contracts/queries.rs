@@ -124,9 +124,7 @@ fn check_file(state: &ClusterState, key: FileKey, file: &FileState) -> Result<()
         state.nodes_with_opens(key)
             == Vec::from_iter(BTreeSet::from_iter(file.opens().filter_map(server_of)))
     );
-    ensure!(
-        state.directory_version(key).is_some() == (state.version() >= since::EMPTINESS_VALIDATION)
-    );
+    ensure!(state.directory_version(key).is_some());
     let staged =
         state.intents().find(|(_, intent)| intent.staged.map(|staged| staged.file) == Some(key));
     ensure!(state.staged_intent(key) == staged.map(|(id, _)| id));

@@ -240,9 +240,7 @@ fn check_shortcuts(step: &LogTransition<'_>) -> Result<()> {
         grant
             == is_provisional.then_some((open.open_ref(), CreateAction::Opened, *channel_sequence))
     );
-    let begins = is_valid
-        && step.has_version(since::TAKEOVERS)
-        && can_be_taken_over(state, file, open, *session);
+    let begins = is_valid && can_be_taken_over(state, file, open, *session);
     let siblings = state.opens().filter(|(key, other)| {
         begins
             && (&other.owner, other.share) == (&open.owner, open.share)

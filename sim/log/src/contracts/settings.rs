@@ -68,11 +68,6 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
         check_activation(before, after, *version)?;
     }
     for volume in VOLUMES {
-        if after.version() < since::STORAGE_HEALTH {
-            let had_old_program =
-                after.version() > version::FIRST || oldest_program(after) < since::STORAGE_HEALTH;
-            ensure!(after.is_exempt_from_coherence(volume) == had_old_program);
-        }
         for node in NODES {
             ensure!(has_passed(after, volume, node) == expected_record(step, volume, node));
             ensure!(after.has_other_storage(volume, node) == has_other_storage(step, volume, node));
@@ -90,9 +85,7 @@ fn check_activation(before: &ClusterState, after: &ClusterState, version: u32) -
         timers.break_ack_persistent_millis = BREAK_MILLIS;
     }
     ensure!(after.timers() == timers, "the timers are not {timers:?}");
-    let exempt = |state: &ClusterState| {
-        state.version() >= since::STORAGE_HEALTH && state.is_exempt_from_coherence(VOLUMES[0])
-    };
+    let exempt = |state: &ClusterState| state.is_exempt_from_coherence(VOLUMES[0]);
     let was_served_untested = activates(since::STORAGE_HEALTH) && before.version() > version::FIRST;
     ensure!(exempt(after) == (exempt(before) || was_served_untested));
     Ok(())
@@ -155,8 +148,8 @@ fn may_serve(state: &ClusterState, volume: VolumeId, node: NodeId) -> bool {
     running.sort_by_key(|(_, record)| record.incarnation);
     match best {
         Some(true) => {}
-        None if state.version() >= since::STORAGE_HEALTH => running.clear(),
-        _ => running.truncate(1),
+        None => running.clear(),
+        Some(false) => running.truncate(1),
     }
     running.iter().any(|(_, record)| record.identity.boot_id == *host)
 }

@@ -335,7 +335,7 @@ fn authenticators(case: &mut LimitCase) -> Result<()> {
 
 /// An outdated lookup is refused, also once its change is forgotten.
 fn name_changes(case: &mut LimitCase) -> Result<()> {
-    let terms = OpenTerms { looked_up_at: case.log.state.name_version(), ..terms() };
+    let terms = OpenTerms { looked_up_at: Some(case.log.state.name_version()), ..terms() };
     let outdated = |(file, location)| Command::OpenFile {
         terms: terms.clone(),
         file,

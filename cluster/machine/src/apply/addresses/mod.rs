@@ -16,15 +16,10 @@ pub mod spread_addresses;
 use core::net::IpAddr;
 
 use super::*;
-use crate::command::ClientPath;
+use crate::command::{ClientPath, FenceProof};
 use crate::legacy::LegacyRule;
-use crate::log_time::LogTime;
-use crate::state::{AddressDestination, FloatingAddress, limits};
 
-/// For [`LegacyRule::AddressAwaitsExpiry`]: how long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
-/// suspected incarnation gets no node lease. The holder renews an address on the interface only as its lease is
-/// renewed, for 2 s each time. After that, the kernel removes the address within 1.25 s.
-const ADDRESS_EXPIRY_MILLIS: u64 = 4_000;
+use crate::state::{AddressDestination, FloatingAddress, limits};
 
 /// Which addresses may move when the load is balanced.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,18 +29,9 @@ pub(in crate::apply) enum RebalanceScope {
     Unused,
 }
 
-/// What a fence proof shows about the process of an incarnation that holds addresses.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::apply) enum HolderProcess {
-    /// The process has exited, or has left the cluster gracefully.
-    Stopped,
-    /// The process may still run, and its host may still answer for the addresses.
-    MayBeRunning,
-}
-
 impl StateTransition<'_> {
     /// Changes or creates the record of an address.
-    pub(in crate::apply) fn update_address(
+    pub(crate) fn update_address(
         &mut self,
         address: IpAddr,
         change: impl FnOnce(&mut FloatingAddress),
@@ -152,10 +138,9 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn revoke_addresses(
         &mut self,
         incarnation: NodeIncarnation,
-        process: HolderProcess,
+        proof: Option<&FenceProof>,
     ) {
         self.state.addresses.set_eligible(incarnation, false);
-        let now = self.state.time;
         let held = self.addresses_held_by(incarnation);
         let mut clients: BTreeMap<IpAddr, Vec<ClientPath>> = BTreeMap::new();
         if !held.is_empty() {
@@ -167,30 +152,7 @@ impl StateTransition<'_> {
         for address in held {
             let clients = clients.remove(&address).unwrap_or_default();
             self.record_stale_connections(address, clients);
-            let record = self.state.addresses.get(address).cloned().unwrap_or_default();
-            let assignable_at: LogTime =
-                record.holder_suspected_at.unwrap_or(now).plus_millis(ADDRESS_EXPIRY_MILLIS);
-            // An address that is being removed waits, too, because it could be added again.
-            let removal = record.moving_to.filter(|to| *to == AddressDestination::Nowhere);
-            // Without its node lease the old holder answers no request, and no other node could serve the volume's clients.
-            let follows_volume = self.state.followed_volume(&record).is_some();
-            let may_be_on_host = process == HolderProcess::MayBeRunning
-                && self.state.has_legacy_rule(LegacyRule::AddressAwaitsExpiry)
-                && !follows_volume
-                && assignable_at > now
-                && (removal.is_none()
-                    || !self.state.has_legacy_rule(LegacyRule::ImmediateAddressRemoval));
-            if may_be_on_host {
-                self.update_address(address, |record| {
-                    *record = FloatingAddress {
-                        volume: record.volume,
-                        assignable_at: Some(assignable_at),
-                        moving_to: removal,
-                        stale_connections: std::mem::take(&mut record.stale_connections),
-                        ..FloatingAddress::default()
-                    };
-                });
-            } else {
+            if !self.legacy_await_expiry(address, proof) {
                 self.reassign_address(address);
             }
         }

@@ -10,10 +10,7 @@ impl StateTransition<'_> {
         part: u32,
         commands: &[ClusterCommand],
     ) -> Result<(), CommandRefusal> {
-        let is_allowed = |command: &ClusterCommand| {
-            is_setting(command) && command.required_version() <= self.state.version()
-        };
-        if !commands.iter().all(is_allowed) {
+        if !commands.iter().all(is_setting) {
             return Err(CommandRefusal::InvalidParameter);
         }
         let slot =

@@ -65,7 +65,7 @@ impl StateTransition<'_> {
         if !delegation.is_whole_volume() {
             self.state.tree_members.extend(absorbed.into_iter().map(|dir| (dir, top)));
         }
-        self.state.delegations.insert(top, delegation);
+        self.insert_exclusive_delegation(top, delegation);
         self.drop_uncovered_promises();
         Ok(Outcome::Done)
     }
@@ -85,6 +85,7 @@ impl StateTransition<'_> {
             shared_since: Some(self.index),
             ..self.new_delegation(location, first_id)
         };
+        invariant!(self.state.delegation(dir).is_none(), "an exclusive delegation is not shared");
         self.state.shared_delegations.insert((dir, holder), delegation);
         Ok(Outcome::Done)
     }
@@ -92,6 +93,15 @@ impl StateTransition<'_> {
     fn grant_directory(&mut self, dir: FileKey, location: &FileLocation, first_id: u64) {
         self.state.shared_delegations.remove(&(dir, self.submitter()));
         let delegation = self.new_delegation(location, first_id);
+        self.insert_exclusive_delegation(dir, delegation);
+    }
+
+    pub(super) fn insert_exclusive_delegation(&mut self, dir: FileKey, delegation: Delegation) {
+        let holder = delegation.holder;
+        invariant!(
+            self.state.delegation_holders(dir).all(|other| other == holder),
+            "an exclusive delegation has no other holder"
+        );
         self.state.delegations.insert(dir, delegation);
     }
 
@@ -109,10 +119,7 @@ impl StateTransition<'_> {
 
     /// Reserves a range of ids, and returns the first.
     fn allocate_delegated_ids(&mut self) -> Result<u64, CommandRefusal> {
-        let id_count = match self.state.delegates_by_directory() {
-            true => limits::DELEGATED_IDS,
-            false => limits::TREE_DELEGATED_IDS,
-        };
+        let id_count = self.state.legacy_delegated_ids().unwrap_or(limits::DELEGATED_IDS);
         let last_allocated = self.state.last_allocated_id();
         let last_id = last_allocated + id_count;
         if last_id >= limits::OPEN_ID_END {

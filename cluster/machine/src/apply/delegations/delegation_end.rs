@@ -3,7 +3,6 @@
 use crate::apply::*;
 use crate::legacy::LegacyRule;
 use crate::state::{Delegation, DelegationScope, FileState, SubtreeItem, limits};
-use crate::version::WIDE_DELEGATION;
 
 impl StateTransition<'_> {
     /// Skips directories that the submitter does not hold.
@@ -41,7 +40,7 @@ impl StateTransition<'_> {
             let covered = self.directories_to_break(dir, incarnation);
             if self.state.shared_delegations.remove(&(dir, incarnation)).is_none() {
                 self.remove_exclusive_delegation(dir, scope);
-                if self.state.version() >= WIDE_DELEGATION {
+                if !self.state.has_legacy_rule(LegacyRule::HolderLossIsNotRecorded) {
                     self.state.last_holder_loss = self.index;
                 }
             }
@@ -79,7 +78,11 @@ impl StateTransition<'_> {
     }
 
     pub(super) fn remove_exclusive_delegation(&mut self, dir: FileKey, scope: DelegationScope) {
-        self.state.delegations.remove(&dir);
+        let removed = self.state.delegations.remove(&dir);
+        invariant!(
+            removed.is_some_and(|delegation| delegation.scope == scope),
+            "a delegation ends once"
+        );
         if scope == DelegationScope::Tree {
             self.state.take_tree_members(dir);
         }

@@ -31,10 +31,9 @@ impl StateTransition<'_> {
             match tree_above {
                 Some(tree) => drop(self.state.tree_members.insert(*dir, tree)),
                 None => {
-                    drop(self.state.delegations.insert(
-                        *dir,
-                        Delegation { scope, ..self.new_delegation(location, first_id) },
-                    ))
+                    let delegation =
+                        Delegation { scope, ..self.new_delegation(location, first_id) };
+                    self.insert_exclusive_delegation(*dir, delegation);
                 }
             }
         }

@@ -7,11 +7,12 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::RecordedFile;
+use crate::legacy::LegacyRule;
 use crate::state::{FileState, Open, OpenBinding, is_read_only, limits};
 
 impl StateTransition<'_> {
     /// Adds `files` to the replicated state, and closes those of their opens whose session has ended. If one of them
-    /// collides with the log, the whole command is refused; before version 22, that file was skipped.
+    /// collides with the log, the whole command is refused.
     ///
     /// `returned_directory`: a directory whose delegation ends with this entry.
     pub(in crate::apply) fn record_files(
@@ -22,8 +23,8 @@ impl StateTransition<'_> {
         if files.len() > limits::RECORDED_FILES {
             return Err(CommandRefusal::InvalidParameter);
         }
-        if self.state.delegates_by_directory()
-            && files.iter().any(|file| self.collides_with_log(file))
+        if files.iter().any(|file| self.collides_with_log(file))
+            && !self.state.has_legacy_rule(LegacyRule::CollidingFileIsSkipped)
         {
             sometimes!("recorded_file_is_in_the_log_already");
             return Err(CommandRefusal::InUse);

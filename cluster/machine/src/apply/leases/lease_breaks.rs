@@ -4,6 +4,7 @@
 use holdfast_proto::types::{ClientGuid, LeaseState};
 
 use crate::apply::*;
+use crate::legacy::LegacyRule;
 use crate::state::{LeaseId, Open};
 
 impl StateTransition<'_> {
@@ -112,7 +113,7 @@ impl StateTransition<'_> {
                 (true, true) if persistent => {
                     sometimes!("break_waits_for_a_client_that_left");
                     self.stop_break_timer(file, id);
-                    if self.uses_per_name_deletion() {
+                    if !self.state.has_legacy_rule(LegacyRule::DeletionByFile) {
                         // A rename that replaces the file does not wait for the client.
                         self.mark_dirty(file);
                     }

@@ -4,7 +4,7 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::{LockRange, LockSequence, OpenRef};
-use crate::inconsistency;
+
 use crate::state::{ByteLock, is_addressable, limits};
 
 impl StateTransition<'_> {
@@ -94,7 +94,9 @@ impl StateTransition<'_> {
         {
             sorted.add(lock);
         }
-        self.file_mut(file).add_lock(lock.open, lock.range);
+        let state = self.file_mut(file);
+        invariant!(state.open(lock.open).is_some(), "a lock belongs to an open of its file");
+        state.add_lock(lock.open, lock.range);
     }
 
     /// True if the request was carried out before: Open.LockSequenceArray has its number (3.3.5.14).

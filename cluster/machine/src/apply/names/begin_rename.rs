@@ -1,11 +1,11 @@
 //! Begins a rename ([MS-FSA] 2.1.5.15.11): both names are reserved until it is carried out on the storage.
 
-use holdfast_proto::types::{AccessMask, LeaseState, OpenId};
+use holdfast_proto::types::{AccessMask, LeaseState};
 
 use super::directory_move::MovedOpens;
 use crate::apply::*;
 use crate::command::FileLocation;
-use crate::inconsistency;
+
 use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
 use crate::state::{
@@ -268,8 +268,7 @@ impl StateTransition<'_> {
         target: Option<FileKey>,
         replaced_open_file: Option<FileKey>,
     ) -> Option<CommandDecision> {
-        let name = self.uses_per_name_deletion().then(|| NameKey::of(&open.location));
-        let is_by_name = |other: &Open| name.as_ref().is_none_or(|name| other.was_opened_by(name));
+        let is_by_name = self.opens_by_name(&open.location);
         if let Some(file) = moved
             && self.break_handles(file, open.lease_id(), &is_by_name)
         {
@@ -290,15 +289,15 @@ impl StateTransition<'_> {
         };
         let stays_behind = |other: &Open| !moved_opens.contains(&other.id);
         let items = items_beneath(self.state);
-        if let Some(decision) = self.decide_for_steps_without_guards(&items, &stays_behind) {
+        if let Some(decision) = self.state.legacy_decide_steps_beneath(&items, &stays_behind) {
             return Some(decision);
         }
-        blocking_files.extend(opens_among(&items).filter_map(|open| self.state.file_of_open(open)));
+        blocking_files.extend(self.state.files_of_opens(&items));
         // One file may have thousands of these opens.
         let mut seen = BTreeSet::new();
         blocking_files.retain(|file| seen.insert(*file));
         // If a lease cannot be broken, the rename is refused, and then no other lease is broken either.
-        if blocking_files.iter().any(|file| self.has_unbreakable_open(*file, &stays_behind)) {
+        if blocking_files.iter().any(|file| self.state.has_unbreakable_open(*file, &stays_behind)) {
             return Some(CommandRefusal::AccessDenied.into());
         }
         let mut wait = None;
@@ -316,35 +315,17 @@ impl StateTransition<'_> {
         }
         wait
     }
+}
 
-    /// Before version 23, the first storage step beneath the rename delays or refuses it. An open that no step concerns
-    /// decides at once. `None`: there is no step.
-    fn decide_for_steps_without_guards(
-        &self,
-        items: &[SubtreeItem],
-        stays_behind: &dyn Fn(&Open) -> bool,
-    ) -> Option<CommandDecision> {
-        if !self.state.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
-            return None;
-        }
-        let step = *items.iter().find(|item| !matches!(item, SubtreeItem::Open(_)))?;
-        let is_decisive = |open: &Open| {
-            stays_behind(open)
-                && self.state.legacy_wait(|steps| steps.for_name(&open.location)).is_none()
-        };
-        let files: BTreeSet<FileKey> =
-            opens_among(items).filter_map(|open| self.state.file_of_open(open)).collect();
-        let is_refused = !self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename)
-            && files.iter().any(|file| self.has_unbreakable_open(*file, &is_decisive));
-        let blocker =
-            self.state.legacy_wait(|steps| steps.for_step_beneath(step)).filter(|_| !is_refused);
-        Some(blocker.map_or(CommandRefusal::AccessDenied.into(), CommandDecision::Wait))
-    }
-
+impl ClusterState {
     /// True if an open of the file stays whatever is broken: one without a handle lease, or a persistent one whose
     /// client is disconnected. Only opens count for which `concerns` is true.
-    fn has_unbreakable_open(&self, file: FileKey, concerns: &dyn Fn(&Open) -> bool) -> bool {
-        self.state.file(file).is_some_and(|state| {
+    pub(crate) fn has_unbreakable_open(
+        &self,
+        file: FileKey,
+        concerns: &dyn Fn(&Open) -> bool,
+    ) -> bool {
+        self.file(file).is_some_and(|state| {
             state.opens().filter(|open| concerns(open)).any(|open| {
                 let cached = open
                     .lease_id()
@@ -354,11 +335,12 @@ impl StateTransition<'_> {
             })
         })
     }
-}
 
-fn opens_among(items: &[SubtreeItem]) -> impl Iterator<Item = OpenId> {
-    items.iter().filter_map(|item| match item {
-        SubtreeItem::Open(open) => Some(*open),
-        SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
-    })
+    /// The file of each open among `items`.
+    pub(crate) fn files_of_opens(&self, items: &[SubtreeItem]) -> impl Iterator<Item = FileKey> {
+        items.iter().filter_map(|item| match item {
+            SubtreeItem::Open(open) => self.file_of_open(*open),
+            SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
+        })
+    }
 }

@@ -7,16 +7,15 @@ use holdfast_proto::types::FileKey;
 
 use crate::apply::StateTransition;
 use crate::command::{DirectoryVersion, FileLocation, OpenRef};
+use crate::legacy::LegacyRule;
 use crate::outcome::CommandRefusal;
 use crate::sometimes;
 use crate::state::{ClusterState, FileState};
-use crate::version::EMPTINESS_VALIDATION;
 
 impl ClusterState {
-    /// What a node reads before it checks that an open directory is empty. None until every node supports it.
+    /// What a node reads before it checks that an open directory is empty.
     pub fn directory_version(&self, dir: FileKey) -> Option<DirectoryVersion> {
-        let state = self.file(dir).filter(|_| self.version() >= EMPTINESS_VALIDATION)?;
-        Some(state.directory_version)
+        Some(self.file(dir)?.directory_version)
     }
 }
 
@@ -26,7 +25,7 @@ impl StateTransition<'_> {
         let dir = location.parent;
         let may_race = self.state.file(dir).is_some_and(FileState::may_be_deleted)
             && !location.is_stream()
-            && self.state.version() >= EMPTINESS_VALIDATION;
+            && !self.state.has_legacy_rule(LegacyRule::CreatesAreNotCounted);
         if may_race {
             let version = &mut self.file_mut(dir).directory_version;
             version.0 = version.0.wrapping_add(1);

@@ -7,8 +7,8 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::FileLocation;
+use crate::legacy::LegacyRule;
 use crate::state::{FileState, Open, excess_path_bytes, is_beneath};
-use crate::version::RENAME_MOVES_OWN_OPENS;
 
 /// The opens beneath a directory that move with it, and so do not prevent its rename.
 pub(super) type MovedOpens = BTreeSet<OpenId>;
@@ -76,7 +76,7 @@ impl StateTransition<'_> {
     /// Gives the opens and pending deletions beneath `dir` their new locations, and lets the deletions begin. `to` is
     /// none if the storage has refused the rename.
     pub(super) fn end_directory_move(&mut self, dir: FileKey, to: Option<&FileLocation>) {
-        if self.state.version() < RENAME_MOVES_OWN_OPENS {
+        if self.state.has_legacy_rule(LegacyRule::NothingMovesWithDirectory) {
             return;
         }
         let new_location = |location: &FileLocation| location.after_move_of(dir, to?);

@@ -26,10 +26,10 @@ impl StateTransition<'_> {
     ) -> Option<Duty> {
         let file = self.state.file(key)?;
         let name = NameKey::of(&location);
-        let (is_open, has_streams) = match file.delete_pending {
-            true => (!file.opens.is_empty(), self.state.streams_in_use(key).next().is_some()),
-            false => (file.is_open_by(&name), self.state.has_streams_in_use_by(key, &name)),
-        };
+        let (is_open, has_streams) =
+            self.state.legacy_uses_of_whole_file(key).unwrap_or_else(|| {
+                (file.is_open_by(&name), self.state.has_streams_in_use_by(key, &name))
+            });
         if is_open {
             // An intent has opened the file meanwhile. The deletion begins again when that open is closed.
             sometimes!("opened_before_its_deletion_began");
@@ -60,31 +60,17 @@ impl StateTransition<'_> {
         Some(self.begin_duty(owner, key, |id| Duty { id, share, kind, recycle }))
     }
 
-    /// Records that the name at `location` is to be deleted as soon as nothing reserves it. If the whole file is to be
-    /// deleted, this is its only recorded name.
-    pub(in crate::apply) fn queue_deletion(
-        &mut self,
-        key: FileKey,
-        share: ShareId,
-        location: FileLocation,
-    ) {
+    /// Records that the name at `location` is to be deleted as soon as nothing reserves it.
+    pub(crate) fn queue_deletion(&mut self, key: FileKey, share: ShareId, location: FileLocation) {
         let name = NameKey::of(&location);
-        let file = self.file_mut(key);
-        let before: Vec<NameKey> = match file.delete_pending {
-            true => {
-                file.queued_deletions.iter().map(|(_, location)| NameKey::of(location)).collect()
-            }
-            false => vec![name.clone()],
-        };
-        for name in before {
-            self.dequeue_deletion(key, &name);
-        }
+        self.legacy_dequeue_other_names(key);
+        self.dequeue_deletion(key, &name);
         self.state.indexes.queued_deletions.insert((name, key));
         self.file_mut(key).queued_deletions.push((share, location));
     }
 
     /// Cancels the pending removal of one name of a file, and returns what was recorded of it.
-    pub(in crate::apply) fn dequeue_deletion(
+    pub(crate) fn dequeue_deletion(
         &mut self,
         key: FileKey,
         name: &NameKey,
@@ -109,6 +95,12 @@ impl StateTransition<'_> {
         self.state.counters.duty += 1;
         let id = DutyId(self.state.counters.duty);
         let duty = make(id);
+        for location in duty.locations() {
+            invariant!(
+                self.state.reservation(&NameKey::of(location)).is_none(),
+                "a duty begins only at free names"
+            );
+        }
         let exempt_lease = self.state.file(file).and_then(|state| *state.exempt_lease);
         for dir in duty.changed_directories() {
             self.track_listing_change(dir, exempt_lease);
@@ -116,7 +108,8 @@ impl StateTransition<'_> {
         let record = DutyRecord { owner, duty: duty.clone(), session: None };
         self.state.indexes.link_duty(&record);
         for file in [Some(file), record.replaced_open_file()].into_iter().flatten() {
-            self.file_mut(file).duty = Some(id);
+            let other = self.file_mut(file).duty.replace(id);
+            invariant!(other.is_none(), "a file has one duty at a time");
         }
         self.state.duties.insert(id, Arc::new(record));
         duty
@@ -137,10 +130,10 @@ impl StateTransition<'_> {
 
     /// Sends a duty to its owner, for duties that no outcome reports.
     pub(in crate::apply) fn dispatch_duty(&mut self, duty: Duty) {
-        if let Some(record) = self.state.duty(duty.id) {
-            let to = record.owner.node;
-            self.emit(Effect::RunDuty { to, duty });
-        }
+        let Some(record) = self.state.duty(duty.id) else {
+            return inconsistency::report("a duty is sent out after its end");
+        };
+        self.emit(Effect::RunDuty { to: record.owner.node, duty });
     }
 
     /// The owner of a duty at `location` that this entry begins without a client's request.

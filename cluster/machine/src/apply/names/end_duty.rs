@@ -101,51 +101,24 @@ impl StateTransition<'_> {
             })
     }
 
-    /// Moves a name of the file from `from` to `to`, with the opens by it. Before version 8, all opens of the file
-    /// moved.
+    /// Moves a name of the file from `from` to `to`, with the opens by it.
     fn move_name(&mut self, file: FileKey, from: &FileLocation, to: &FileLocation) {
-        let name = NameKey::of(from);
-        let by_name = self.uses_per_name_deletion();
-        let state = self.state.file(file);
-        let moved = state.into_iter().flat_map(|state| state.opens());
-        let moved = moved.filter(|open| !by_name || open.was_opened_by(&name));
-        let moved: Vec<OpenId> = moved.map(|open| open.id).collect();
+        let is_moved = self.opens_by_name(from);
+        let opens = self.state.file(file).into_iter().flat_map(|state| state.opens());
+        let moved: Vec<OpenId> = opens.filter(|open| is_moved(open)).map(|open| open.id).collect();
         for open in moved {
             self.move_open(open, to);
         }
-        // A pending deletion follows the name. Only before version 23 can one begin during the rename.
-        let state = self.file_mut(file);
-        if state.delete_pending {
-            if let Some((share, _)) = state.queued_deletions.first().cloned() {
-                self.queue_deletion(file, share, to.clone());
-            }
-            return;
-        }
-        if state.is_delete_pending_at(from) {
-            let recycle = state.recycle_request_at(from).cloned();
-            state.clear_name_delete_pending(&name);
-            state.set_name_delete_pending(NameKey::of(to), recycle);
-        }
-        if let Some((share, _)) = self.dequeue_deletion(file, &name) {
-            self.queue_deletion(file, share, to.clone());
-        }
+        self.legacy_move_deletion(file, from, to);
     }
 
     pub(super) fn move_open(&mut self, open: OpenId, to: &FileLocation) {
-        let mut name = None;
+        let mut from = to.clone();
         self.update_open(open, |open| {
-            let before = std::mem::replace(&mut open.location, to.clone());
-            name = Some(NameKey::of(&before));
-            *open.former_path = Some(before.path);
+            std::mem::swap(&mut open.location, &mut from);
+            *open.former_path = Some(from.path.clone());
         });
-        // The open may have had another name, for which a rename of it waits. That rename does not need the name any
-        // more.
-        if let Some(name) = name
-            && let Some(reserved) = self.state.indexes.reservations.get(&name)
-        {
-            let waiters = reserved.waiters.clone();
-            self.freed_names.entry(name).or_default().extend(waiters);
-        }
+        self.legacy_wake_name_waits(&from);
     }
 
     /// Called when an open file has lost its name at `from` to another file. The file stays at `hidden_location` for

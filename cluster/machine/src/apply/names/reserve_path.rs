@@ -39,7 +39,7 @@ impl StateTransition<'_> {
         self.resolve_wait(number, Outcome::Done);
         let mut command = command.clone();
         if let Some(looked_up_at) = command.looked_up_at_mut().filter(|_| is_same_path) {
-            *looked_up_at = self.state.name_version();
+            *looked_up_at = Some(self.state.name_version());
         }
         (Cow::Owned(command), Some(number))
     }

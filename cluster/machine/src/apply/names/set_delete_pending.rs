@@ -5,7 +5,6 @@ use holdfast_proto::types::AccessMask;
 use crate::apply::*;
 use crate::command::{DirectoryVersion, OpenRef};
 use crate::outcome::GrantBarrier;
-use crate::state::Open;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn set_delete_pending(
@@ -35,9 +34,7 @@ impl StateTransition<'_> {
             return CommandRefusal::DeletePending.into();
         }
         if pending {
-            let name = NameKey::of(&location);
-            let by_name = self.uses_per_name_deletion();
-            let concerns = |open: &Open| !by_name || open.was_opened_by(&name);
+            let concerns = self.opens_by_name(&location);
             if self.break_handles(file, own, &concerns) {
                 sometimes!("deletion_waits_for_a_handle_lease");
                 return CommandDecision::Wait(WaitTarget::File(file));

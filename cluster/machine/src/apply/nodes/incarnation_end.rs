@@ -2,12 +2,11 @@
 
 use holdfast_proto::types::{ClientGuid, OpenId, VolumeId};
 
-use crate::apply::addresses::HolderProcess;
 use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::*;
 use crate::command::FenceProof;
-use crate::legacy::LegacyRule;
-use crate::state::{IncarnationEnd, LostIncarnation, NodeStatus, OpenBinding};
+
+use crate::state::{IncarnationEnd, LostIncarnation, NodeStatus};
 
 impl StateTransition<'_> {
     /// Ends an incarnation. Its opens wait for their clients or are closed, its sessions and waiting requests end, and
@@ -41,6 +40,11 @@ impl StateTransition<'_> {
             self.close_opens_cached_at(incarnation.node);
         }
         self.end_or_defer_sessions(lost);
+        invariant!(
+            self.state.node_open_count(incarnation) == 0
+                || self.state.lost_incarnations.contains_key(&incarnation),
+            "the opens of an incarnation end with it, or in later entries"
+        );
         self.reassign_orphaned_steps();
         self.emit(Effect::IncarnationEnded { incarnation });
     }
@@ -55,11 +59,18 @@ impl StateTransition<'_> {
         proof: &FenceProof,
     ) {
         let fencer = self.submit.node;
-        let Some(record) = self.state.nodes.get_mut(&incarnation.node) else { return };
+        let Some(record) = self.state.nodes.get_mut(&incarnation.node) else {
+            return inconsistency::report("an unknown node is fenced");
+        };
         if record.unfenced_volumes == unfenced_volumes {
             return;
         }
         sometimes!("proven_for_one_volume_alone");
+        invariant!(
+            record.unfenced_volumes.is_empty()
+                || unfenced_volumes.is_subset(&record.unfenced_volumes),
+            "a fence is never lifted"
+        );
         record.unfenced_volumes = unfenced_volumes;
         if record.status == NodeStatus::Live {
             record.status = NodeStatus::Suspected { fencer };
@@ -97,11 +108,7 @@ impl StateTransition<'_> {
         self.state.submit_histories.remove(&incarnation);
         self.drop_waits_of(incarnation);
         // The addresses are taken while the sessions still exist, because these list the connected clients.
-        let process = match proof {
-            Some(proof) if !proof.proves_process_exit() => HolderProcess::MayBeRunning,
-            Some(_) | None => HolderProcess::Stopped,
-        };
-        self.revoke_addresses(incarnation, process);
+        self.revoke_addresses(incarnation, proof);
     }
 
     /// Gives each disconnected open at least its whole timeout again. The cluster may have been down, so that clients
@@ -109,24 +116,8 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn extend_reconnect_deadlines(&mut self) {
         let by_client = &self.state.indexes.disconnected_opens;
         sometimes!("deadlines_begin_anew", by_client.iter().next().is_some());
-        if !self.state.has_legacy_rule(LegacyRule::EagerTimeoutRestart) {
+        if !self.legacy_extend_each_deadline() {
             self.state.timeouts_restarted_at = Some(self.state.time);
-            return;
-        }
-        let ids = by_client.iter().flat_map(|(_, opens)| opens);
-        let disconnected: Vec<_> = ids
-            .filter_map(|id| self.state.open(*id))
-            .map(|open| (open.id, self.reconnect_deadline(open.durability)))
-            .collect();
-        for (id, full_deadline) in disconnected {
-            if let Some(OpenBinding::Disconnected { deadline }) =
-                self.state.open(id).map(|open| open.binding)
-            {
-                self.bind_open(
-                    id,
-                    OpenBinding::Disconnected { deadline: deadline.max(full_deadline) },
-                );
-            }
         }
     }
 }

@@ -5,9 +5,9 @@ use holdfast_proto::types::{Incarnation, NodeId};
 use super::incarnation_end::{HostBoot, survival_rule};
 use crate::apply::*;
 use crate::command::{FenceProof, NodeIdentity};
+use crate::legacy::LegacyRule;
 use crate::require;
 use crate::state::{IncarnationEnd, NodeRecord, NodeStatus, ScopedProof, limits};
-use crate::version;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn join_node(
@@ -16,19 +16,7 @@ impl StateTransition<'_> {
         identity: &NodeIdentity,
         proof: &FenceProof,
     ) -> CommandResult {
-        check_identity(identity)?;
-        // Replicas of older versions drop the storage clients, and would accept the join.
-        if self.state.version() >= version::FENCE_DETAILS
-            && !storage_clients_within_limits(identity)
-        {
-            return Err(CommandRefusal::InvalidParameter);
-        }
-        // Replicas of older versions drop the name, too.
-        if self.state.version() >= version::DNS_NAMES
-            && identity.dns_name.len() > limits::TEXT_BYTES
-        {
-            return Err(CommandRefusal::InvalidParameter);
-        }
+        self.check_identity(identity)?;
         if identity.supported_version() < self.state.version() {
             return Err(CommandRefusal::OldVersion);
         }
@@ -85,9 +73,29 @@ impl StateTransition<'_> {
             volume_troubles: Vec::new(),
         };
         let outcome = joined_outcome(&record);
-        self.state.nodes.insert(node, record);
+        let replaced = self.state.nodes.insert(node, record);
+        invariant!(
+            replaced.is_none_or(|record| record.has_ended()),
+            "a node has one running incarnation"
+        );
         self.reassign_orphaned_steps();
         Ok(outcome)
+    }
+
+    fn check_identity(&self, identity: &NodeIdentity) -> Result<(), CommandRefusal> {
+        let fits = |text: &String| text.len() <= limits::TEXT_BYTES;
+        let NodeIdentity { name, smb_address, peer_address, boot_id, lock_path, .. } = identity;
+        let clients = &identity.storage_clients;
+        let clients_fit = clients.len() <= limits::FENCE_PROOF_VOLUMES
+            && clients.iter().all(|client| fits(&client.file_system) && fits(&client.address));
+        let is_within_limits =
+            [name, smb_address, peer_address, boot_id, lock_path].into_iter().all(fits)
+                && identity.fence_command_volumes.len() <= limits::FENCE_PROOF_VOLUMES
+                && (clients_fit || self.state.has_legacy_rule(LegacyRule::UnlimitedStorageClients))
+                && (fits(&identity.dns_name)
+                    || self.state.has_legacy_rule(LegacyRule::UnlimitedDnsName));
+        require!(is_within_limits, CommandRefusal::InvalidParameter);
+        Ok(())
     }
 
     /// Checks the join of a node that has joined before. The node must have the same data directory, and its `previous`
@@ -119,27 +127,4 @@ impl StateTransition<'_> {
 
 fn joined_outcome(record: &NodeRecord) -> Outcome {
     Outcome::Joined { incarnation: record.incarnation, session_prefix: record.session_prefix }
-}
-
-fn storage_clients_within_limits(identity: &NodeIdentity) -> bool {
-    let clients = &identity.storage_clients;
-    let mut texts = clients.iter().flat_map(|client| [&client.file_system, &client.address]);
-    clients.len() <= limits::FENCE_PROOF_VOLUMES
-        && texts.all(|text| text.len() <= limits::TEXT_BYTES)
-}
-
-fn check_identity(identity: &NodeIdentity) -> Result<(), CommandRefusal> {
-    let texts = [
-        &identity.name,
-        &identity.smb_address,
-        &identity.peer_address,
-        &identity.boot_id,
-        &identity.lock_path,
-    ];
-    let fits = texts.iter().all(|text| text.len() <= limits::TEXT_BYTES)
-        && identity.fence_command_volumes.len() <= limits::FENCE_PROOF_VOLUMES;
-    match fits {
-        true => Ok(()),
-        false => Err(CommandRefusal::InvalidParameter),
-    }
 }

@@ -7,16 +7,16 @@ use holdfast_proto::types::{ClientGuid, NodeId, OpenId, SessionId};
 
 use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::{CommandResult, StateTransition};
+use crate::legacy::LegacyRule;
 use crate::outcome::Outcome;
 use crate::sometimes;
 use crate::state::{LostIncarnation, limits};
-use crate::version::TAKEOVER_BY_CLIENT;
 
 impl StateTransition<'_> {
     pub(super) fn end_or_defer_sessions(&mut self, lost: LostIncarnation) {
         let incarnation = lost.incarnation;
-        if self.state.version() < TAKEOVER_BY_CLIENT
-            || self.state.node_open_count(incarnation) <= self.lost_opens_per_entry()
+        if self.state.node_open_count(incarnation) <= self.lost_opens_per_entry()
+            || self.state.has_legacy_rule(LegacyRule::SessionsEndAtOnce)
         {
             return self.end_sessions_of(lost, &self.state.node_sessions(incarnation).collect());
         }

@@ -29,7 +29,11 @@ impl StateTransition<'_> {
             }
             self.end_incarnation(incarnation, IncarnationEnd::Left, SurvivalRule::Reclaimable);
             self.forget_kernel_of(node);
-            self.state.nodes.remove(&node);
+            let removed = self.state.nodes.remove(&node);
+            invariant!(
+                removed.is_some_and(|record| record.has_ended()),
+                "a node is removed after its end"
+            );
         }
         if let Some(cluster) = &mut self.state.cluster {
             cluster.coherence_records.retain(|record| record.node != node);

@@ -68,8 +68,13 @@ impl StateTransition<'_> {
             waiters: OrdSet::new(),
         };
         if let Some(file) = target {
-            self.file_mut(file).overwriting = Some(id).into();
+            let other = self.file_mut(file).overwriting.replace(id);
+            invariant!(other.is_none(), "one create at a time overwrites a file");
         }
+        invariant!(
+            self.state.reservation(&NameKey::of(location)).is_none(),
+            "a create begins only at a free name"
+        );
         self.state.indexes.link_intent(id, &intent);
         self.state.intents.insert(id, Arc::new(intent));
         CommandDecision::Now(Outcome::Intent { intent: id, index: self.index, broken })

@@ -95,6 +95,10 @@ impl StateTransition<'_> {
         let closing: Vec<OpenId> =
             opens.filter(|open| open.is_closing()).map(|open| open.id).collect();
         for id in closing {
+            // The close of one open can remove others of its file whose clients are away.
+            if self.state.open(id).is_none() {
+                continue;
+            }
             if content != DirectoryContent::Empty {
                 self.update_open(id, |open| {
                     open.create_options =
@@ -106,9 +110,9 @@ impl StateTransition<'_> {
     }
 
     fn complete_close(&mut self, id: OpenId) {
-        // The close of one open can remove others of its file whose clients are away.
-        let Some(open) = self.state.open(id) else { return };
-        let OpenBinding::Closing { session, cause } = open.binding else {
+        let Some(OpenBinding::Closing { session, cause }) =
+            self.state.open(id).map(|open| open.binding)
+        else {
             return inconsistency::report("an open that is not closing waits for a guard");
         };
         for duty in self.close_with_cause([id], cause) {

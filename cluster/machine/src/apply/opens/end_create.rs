@@ -3,7 +3,7 @@
 use holdfast_proto::types::CreateAction;
 
 use crate::apply::leases::directory_leases::parent_lease;
-use crate::apply::names::name_reservations::NameTarget;
+
 use crate::apply::*;
 use crate::command::IntentId;
 
@@ -12,7 +12,7 @@ impl StateTransition<'_> {
         let intent = self.owned_intent(id)?.clone();
         self.report_create(&intent.location, intent.directory, CreateAction::Created);
         self.state.record_added_name(&intent.location);
-        self.end_intent(id, NameTarget::File(file));
+        self.end_intent(id, Some(file));
         // Without its session, the client may not have got the response.
         let is_known_to_client = intent.staged.is_some()
             && self.state.active_session_server(intent.terms.session).is_some();

@@ -1,6 +1,5 @@
 //! Ends an intent whose storage step did not happen, or about which nothing is known, and frees its name.
 
-use crate::apply::names::name_reservations::NameTarget;
 use crate::apply::*;
 use crate::command::IntentId;
 
@@ -17,7 +16,7 @@ impl StateTransition<'_> {
             self.report_unknown_change_at(&location);
             self.state.record_added_name(&location);
         }
-        self.end_intent(id, NameTarget::Unspecified);
+        self.end_intent(id, None);
         self.break_listing_leases(location.listing_directory(), None);
         Ok(Outcome::Done)
     }

@@ -5,7 +5,7 @@ use holdfast_proto::types::{CreateAction, OpenId};
 use super::new_open::{GrantKind, NewOpen};
 use super::open_end::SurvivalRule;
 use crate::apply::leases::directory_leases::parent_lease;
-use crate::apply::names::name_reservations::NameTarget;
+
 use crate::apply::*;
 use crate::command::{FileLocation, IntentId};
 use crate::state::{Intent, ShareMode};
@@ -33,7 +33,7 @@ impl StateTransition<'_> {
         if intent.target.is_none() {
             self.state.record_added_name(location);
         }
-        self.end_intent(id, NameTarget::File(file));
+        self.end_intent(id, Some(file));
         let exempt_lease =
             parent_lease(&intent.terms).filter(|_| has_session && !has_share_conflict);
         self.break_listing_leases(location.listing_directory(), exempt_lease);

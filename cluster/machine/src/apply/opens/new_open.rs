@@ -17,7 +17,6 @@ use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, PathLookup, ShareMode, ShareRecord,
     excess_path_bytes, guards_of_open, level_of_state, limits, state_of_level,
 };
-use crate::version::LEASE_INSTANCES;
 
 /// What a new open is made of.
 pub(in crate::apply) struct NewOpen<'t> {
@@ -340,9 +339,9 @@ impl StateTransition<'_> {
             .create_options
             .contains(holdfast_proto::types::CreateOptions::DELETE_ON_CLOSE);
         let client = new.terms.client_guid;
-        let instance = match self.state.version() >= LEASE_INSTANCES {
-            true => LeaseInstance::beginning_with(open),
-            false => LeaseInstance::default(),
+        let instance = match self.state.has_legacy_rule(LegacyRule::LeasesWithoutInstance) {
+            true => LeaseInstance::default(),
+            false => LeaseInstance::beginning_with(open),
         };
         let counts_empty_grant = self.state.has_legacy_rule(LegacyRule::EpochWithoutCaching);
         self.update_lease(new.file, id, |file| {
@@ -395,7 +394,7 @@ impl StateTransition<'_> {
     }
 
     /// The deadline of an open whose client disconnects now.
-    pub(in crate::apply) fn reconnect_deadline(&self, durability: OpenDurability) -> LogTime {
+    pub(crate) fn reconnect_deadline(&self, durability: OpenDurability) -> LogTime {
         match durability {
             OpenDurability::None => self.state.time,
             OpenDurability::Durable { timeout_millis }

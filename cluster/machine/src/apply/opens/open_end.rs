@@ -149,11 +149,7 @@ impl StateTransition<'_> {
     /// Records the deletion of names that are delete pending and by which the file is not open any more.
     fn queue_deletions_of_closed_names(&mut self, file: FileKey, mut closed: ClosedOpens) {
         let state = self.file_mut(file);
-        if state.delete_pending {
-            // Before version 8, a file is deleted with its last open, by the name of that open.
-            let last = closed.locations.pop().filter(|_| state.opens.is_empty());
-            closed.locations = last.into_iter().collect();
-        } else {
+        if !state.legacy_keep_last_location(&mut closed.locations) {
             closed.locations.retain(|(_, location)| {
                 state.is_delete_pending_at(location) && !state.is_open_by(&NameKey::of(location))
             });
@@ -181,10 +177,10 @@ impl StateTransition<'_> {
         *state.exempt_lease = state.exempt_lease.filter(|lease| Some(*lease) == closer_lease);
     }
 
-    /// The open streams of a file that were opened by that name of it. Before version 8: all open streams.
+    /// The open streams of a file that were opened by that name of it.
     fn open_streams_by(&self, file: FileKey, location: &FileLocation) -> BTreeSet<FileKey> {
         let mut streams = self.state.open_streams(file);
-        if self.uses_per_name_deletion() && !streams.is_empty() {
+        if !streams.is_empty() && !self.state.has_legacy_rule(LegacyRule::DeletionByFile) {
             let name = NameKey::of(location);
             let is_by = |open: &Open| is_stream_open_by(open, &name);
             streams.retain(|stream| {
@@ -194,9 +190,14 @@ impl StateTransition<'_> {
         streams
     }
 
-    /// True if each name of a file is deleted and renamed separately. Before version 8, all names were affected.
-    pub(in crate::apply) fn uses_per_name_deletion(&self) -> bool {
-        !self.state.has_legacy_rule(LegacyRule::DeletionByFile)
+    /// Selects the opens of a file that the deletion or rename of its name at `location` concerns.
+    pub(in crate::apply) fn opens_by_name(
+        &self,
+        location: &FileLocation,
+    ) -> impl Fn(&Open) -> bool + use<> {
+        let name = NameKey::of(location);
+        let concerns_all = self.state.has_legacy_rule(LegacyRule::DeletionByFile);
+        move |open| concerns_all || open.was_opened_by(&name)
     }
 
     /// The recycle bin for a deletion through `open`. Directories and streams are not kept.
@@ -225,7 +226,7 @@ impl StateTransition<'_> {
         exempt_lease: Option<LeaseId>,
         recycle: Option<RecycleRequest>,
     ) {
-        let by_name = self.uses_per_name_deletion();
+        let by_name = !self.state.has_legacy_rule(LegacyRule::DeletionByFile);
         let state = self.file_mut(file);
         // Another client may have requested the deletion of another name.
         let is_only = state.delete_pending_names.is_empty();

@@ -18,7 +18,7 @@ impl StateTransition<'_> {
     ) {
         let Some(incarnation) = self.state.session(session).map(|session| session.incarnation)
         else {
-            return;
+            return inconsistency::report("an open is reattached to a session that has ended");
         };
         let previous_lease = self.state.open(id).and_then(|open| open.lease_id());
         if let (Some(file), Some(lease)) = (self.state.file_of_open(id), previous_lease)

@@ -6,7 +6,7 @@ use holdfast_proto::types::{AccessMask, OpenId, OplockLevel};
 use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{OpenDurability, OpenTerms};
-use crate::inconsistency;
+
 use crate::legacy::LegacyRule;
 use crate::state::{GuidUse, Open, WaitNumber, limits};
 

@@ -40,13 +40,9 @@ impl ClusterState {
                 && dir.opens().all(is_local)
                 && !is_cached()
         };
-        let is_tree_watched = |dir: &FileState| {
-            dir.open_count() > SCANNED_OPENS_MAX || dir.opens().any(|open| open.watches_tree)
-        };
-        let mut above = location.ancestors.iter().filter_map(|dir| self.file(*dir));
         !location.is_stream()
             && self.file(location.parent).is_none_or(is_unobserved)
-            && (self.forwards_changes() || !above.any(is_tree_watched))
+            && !self.legacy_watch_forbids_staging(location, SCANNED_OPENS_MAX)
     }
 
     /// The intent of the staged create of `file`, unless it has ended.

@@ -26,6 +26,7 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn remove_sessions(&mut self, sessions: &BTreeSet<SessionId>) {
         let mut clients: BTreeSet<(ClientGuid, NodeIncarnation)> = BTreeSet::new();
         for id in sessions {
+            invariant!(self.state.session_open_count(*id) == 0, "a session ends after its opens");
             if let Some(session) = self.state.sessions.remove(id) {
                 self.state.indexes.unlink_session(*id, &session);
                 clients.insert((session.client_guid, session.incarnation));

@@ -6,7 +6,7 @@ use crate::apply::*;
 use crate::command::{DeviceReport, GenerationChange, VolumeStep};
 use crate::legacy::LegacyRule;
 use crate::require;
-use crate::state::{CopyStatus, MovingVolume, OwnerPhase, VolumeOwner, limits};
+use crate::state::{MovingVolume, OwnerPhase, VolumeOwner, limits};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn change_volume(
@@ -15,11 +15,21 @@ impl StateTransition<'_> {
         epoch: u64,
         step: &VolumeStep,
     ) -> CommandResult {
+        match self.state.has_legacy_rule(LegacyRule::SoleCurrentCopy) {
+            true => self.legacy_execute_step(id, epoch, step)?,
+            false => self.execute_step(id, epoch, step)?,
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(crate) fn execute_step(
+        &mut self,
+        id: VolumeId,
+        epoch: u64,
+        step: &VolumeStep,
+    ) -> StepResult {
         let record = self.state.moving_volume(id).cloned().ok_or(CommandRefusal::NotFound);
-        let in_epoch = || match record.clone()? {
-            volume if volume.epoch == epoch => Ok(volume),
-            _ => Err(CommandRefusal::NotFound),
-        };
+        let in_epoch = || self.volume_in_epoch(id, epoch);
         match step {
             VolumeStep::ReportDevice { report } => self.report_device(id, report),
             VolumeStep::RecordInSync { revision } => self.record_in_sync(record?, *revision),
@@ -36,35 +46,44 @@ impl StateTransition<'_> {
             }
             VolumeStep::RejectCopy { reason } => self.reject_copy(in_epoch()?, reason),
             VolumeStep::DistrustCopies => self.distrust_copies(record?),
-        }?;
-        Ok(Outcome::Done)
+        }
     }
 
-    fn has_copy_statuses(&self) -> bool {
-        !self.state.has_legacy_rule(LegacyRule::SoleCurrentCopy)
+    pub(crate) fn volume_in_epoch(
+        &self,
+        id: VolumeId,
+        epoch: u64,
+    ) -> Result<MovingVolume, CommandRefusal> {
+        let volume = self.state.moving_volume(id).filter(|volume| volume.epoch == epoch);
+        volume.cloned().ok_or(CommandRefusal::NotFound)
     }
 
     fn report_device(&mut self, id: VolumeId, report: &DeviceReport) -> StepResult {
-        check_reason(report.obstacle.as_deref())?;
-        let incarnation = self.submitter();
-        if !self.state.is_active(incarnation) {
-            return Err(CommandRefusal::NodeGone);
-        }
-        let mut volume = match self.state.moving_volume(id) {
-            Some(volume) => volume.clone(),
-            None if self.state.moving_volumes.len() >= limits::VOLUME_GUIDS => {
-                return Err(CommandRefusal::InsufficientResources);
-            }
-            // A node that mounts the volume as a shared one must be gone first.
-            None if self.is_volume_in_use(id) => return Err(CommandRefusal::InUse),
-            None => MovingVolume { id, ..MovingVolume::default() },
-        };
-        let earlier = volume.store_report(incarnation, report);
-        if self.has_copy_statuses() {
-            volume.review_copy(incarnation.node, earlier.as_ref());
-        }
+        let mut volume = self.volume_for_report(id, report)?;
+        let earlier = volume.store_report(self.submitter(), report);
+        volume.review_copy(self.submit.node, earlier.as_ref());
         self.store_volume(volume);
         Ok(())
+    }
+
+    /// The record that gets the report. The first report begins it.
+    pub(crate) fn volume_for_report(
+        &self,
+        id: VolumeId,
+        report: &DeviceReport,
+    ) -> Result<MovingVolume, CommandRefusal> {
+        check_reason(report.obstacle.as_deref())?;
+        require!(self.state.is_active(self.submitter()), CommandRefusal::NodeGone);
+        if let Some(volume) = self.state.moving_volume(id) {
+            return Ok(volume.clone());
+        }
+        require!(
+            self.state.moving_volumes.len() < limits::VOLUME_GUIDS,
+            CommandRefusal::InsufficientResources
+        );
+        // A node that mounts the volume as a shared one must be gone first.
+        require!(!self.is_volume_in_use(id), CommandRefusal::InUse);
+        Ok(MovingVolume { id, ..MovingVolume::default() })
     }
 
     fn is_volume_in_use(&self, id: VolumeId) -> bool {
@@ -75,7 +94,7 @@ impl StateTransition<'_> {
     }
 
     /// The submitter's grant, if it is in one of `phases`.
-    fn own_grant(
+    pub(crate) fn own_grant(
         &self,
         volume: &MovingVolume,
         phases: &[OwnerPhase],
@@ -90,13 +109,16 @@ impl StateTransition<'_> {
         generation: Option<GenerationChange>,
     ) -> StepResult {
         let owner = self.own_grant(&volume, &[OwnerPhase::Attaching, OwnerPhase::Resuming])?;
-        if self.has_copy_statuses() {
-            // A node that has attached before the version was activated has no generation, and neither has the log.
-            let copy_revision = volume.copy_revision;
-            let unchanged = GenerationChange { previous: None, next: None, copy_revision };
-            volume.advance_generation(generation.unwrap_or(unchanged))?;
-            volume.record_server(owner.incarnation.node);
-        }
+        // A node that has attached before version 24 has no generation, and neither has the log.
+        let copy_revision = volume.copy_revision;
+        let unchanged = GenerationChange { previous: None, next: None, copy_revision };
+        volume.advance_generation(generation.unwrap_or(unchanged))?;
+        volume.record_server(owner.incarnation.node);
+        self.begin_serving(volume, owner);
+        Ok(())
+    }
+
+    pub(crate) fn begin_serving(&mut self, mut volume: MovingVolume, owner: VolumeOwner) {
         if owner.phase == OwnerPhase::Resuming {
             self.record_sync_of_volume(volume.id);
         }
@@ -104,7 +126,6 @@ impl StateTransition<'_> {
         self.store_volume(volume);
         self.extend_reconnect_deadlines();
         self.reassign_orphaned_steps();
-        Ok(())
     }
 
     fn stop_serving_volume(&mut self, mut volume: MovingVolume) -> StepResult {
@@ -122,26 +143,10 @@ impl StateTransition<'_> {
         let idle_phases = [OwnerPhase::Attaching, OwnerPhase::Resuming, OwnerPhase::Detaching];
         let node = self.own_grant(&volume, &idle_phases)?.incarnation.node;
         if let Some(reason) = failure {
-            self.record_mount_failure(&mut volume, node, reason);
+            volume.record_mount_failure(node, reason);
         }
         self.revoke_volume(volume);
         Ok(())
-    }
-
-    /// The file system is to blame only if no other host with a current copy is left to try it.
-    fn record_mount_failure(&self, volume: &mut MovingVolume, node: NodeId, reason: &str) {
-        let is_untried = |other: NodeId| {
-            other != node && volume.host(other).is_some_and(|host| host.failure.is_none())
-        };
-        let has_untried_host = volume.current_copies().any(is_untried)
-            && !self.state.has_legacy_rule(LegacyRule::MountFailureOfAllHosts);
-        if has_untried_host && let Some(host) = volume.host_mut(node) {
-            host.failure = Some(reason.to_owned());
-            return;
-        }
-        volume.failure = Some(reason.to_owned());
-        let hosts = volume.hosts.iter_mut().filter(|host| host.copy != CopyStatus::Rejected);
-        hosts.for_each(|host| host.failure = None);
     }
 
     fn reject_copy(&mut self, mut volume: MovingVolume, reason: &str) -> StepResult {
@@ -180,20 +185,14 @@ impl StateTransition<'_> {
         if !volume.is_replicated() {
             return Ok(());
         }
-        match self.has_copy_statuses() {
-            true => volume.record_owner_alone(node, phase != OwnerPhase::Attaching),
-            false => volume.set_sole_current_copy(node),
-        }
+        volume.record_owner_alone(node, phase != OwnerPhase::Attaching);
         self.store_volume(volume);
         Ok(())
     }
 
     fn record_owner_behind(&mut self, mut volume: MovingVolume) -> StepResult {
         let owner = self.own_grant(&volume, &[OwnerPhase::Serving, OwnerPhase::Draining])?;
-        match self.has_copy_statuses() {
-            true => volume.record_server_on_peer(owner.incarnation.node),
-            false => volume.prefer_peer_of(owner.incarnation.node)?,
-        }
+        volume.record_server_on_peer(owner.incarnation.node);
         self.store_volume(volume);
         Ok(())
     }
@@ -203,16 +202,9 @@ impl StateTransition<'_> {
         let is_current = revision == volume.copy_revision;
         sometimes!("late_sync_report_is_refused", !is_current);
         require!(is_current, CommandRefusal::NotFound);
-        let node = self.submit.node;
-        if self.has_copy_statuses() {
-            // Two equal copies can both be stale.
-            if !volume.has_current_data() {
-                return Err(CommandRefusal::NotFound);
-            }
-            volume.record_copies_equal();
-        } else if volume.sole_current_copy.take() != Some(node) {
-            return Err(CommandRefusal::NotFound);
-        }
+        // Two equal copies can both be stale.
+        require!(volume.has_current_data(), CommandRefusal::NotFound);
+        volume.record_copies_equal();
         self.store_volume(volume);
         Ok(())
     }
@@ -229,17 +221,19 @@ impl StateTransition<'_> {
     }
 
     fn force_volume(&mut self, mut volume: MovingVolume, node: NodeId) -> StepResult {
-        if volume.owner.is_some() {
-            return Err(CommandRefusal::InUse);
-        }
-        if !self.state.has_usable_device(&volume, node) {
-            return Err(CommandRefusal::InvalidParameter);
-        }
-        if self.has_copy_statuses() {
-            volume.accept_copy(node);
-        } else if volume.is_replicated() {
-            volume.set_sole_current_copy(node);
-        }
+        self.check_force(&volume, node)?;
+        volume.accept_copy(node);
+        self.grant_by_force(volume, node);
+        Ok(())
+    }
+
+    pub(crate) fn check_force(&self, volume: &MovingVolume, node: NodeId) -> StepResult {
+        require!(volume.owner.is_none(), CommandRefusal::InUse);
+        require!(self.state.has_usable_device(volume, node), CommandRefusal::InvalidParameter);
+        Ok(())
+    }
+
+    pub(crate) fn grant_by_force(&mut self, mut volume: MovingVolume, node: NodeId) {
         volume.forget_failures_of(node);
         volume.grant_to(node);
         volume.owner = volume.owner.map(|owner| VolumeOwner { is_forced: true, ..owner });
@@ -247,7 +241,6 @@ impl StateTransition<'_> {
         self.store_volume(volume);
         // A client that got its handle back would not notice that its writes are gone.
         self.close_opens_on(id, |_| true);
-        Ok(())
     }
 
     fn forget_volume(&mut self, volume: &MovingVolume) -> StepResult {

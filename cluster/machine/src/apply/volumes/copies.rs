@@ -16,7 +16,7 @@ impl MovingVolume {
     }
 
     /// Stores a report, and returns the host's record from before it. A new process gets another try at mounting.
-    pub(super) fn store_report(
+    pub(crate) fn store_report(
         &mut self,
         incarnation: NodeIncarnation,
         report: &DeviceReport,
@@ -133,6 +133,21 @@ impl MovingVolume {
             }
             host.copy = CopyStatus::Current;
         }
+    }
+
+    /// The file system is to blame only if no other host with a current copy is left to try it.
+    pub(super) fn record_mount_failure(&mut self, node: NodeId, reason: &str) {
+        let is_untried = |other: NodeId| {
+            other != node && self.host(other).is_some_and(|host| host.failure.is_none())
+        };
+        let has_untried_host = self.current_copies().any(is_untried);
+        if has_untried_host && let Some(host) = self.host_mut(node) {
+            host.failure = Some(reason.to_owned());
+            return;
+        }
+        self.failure = Some(reason.to_owned());
+        let hosts = self.hosts.iter_mut().filter(|host| host.copy != CopyStatus::Rejected);
+        hosts.for_each(|host| host.failure = None);
     }
 
     pub(super) fn reject_copy(&mut self, node: NodeId, reason: &str) {

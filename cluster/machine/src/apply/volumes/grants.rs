@@ -64,7 +64,7 @@ impl StateTransition<'_> {
     }
 
     /// Ends the owner's grant, and grants the volume again if a host can take it.
-    pub(super) fn revoke_volume(&mut self, mut volume: MovingVolume) {
+    pub(crate) fn revoke_volume(&mut self, mut volume: MovingVolume) {
         let Some(owner) = volume.owner.take() else { return };
         let id = volume.id;
         volume.is_owner_alone = false;
@@ -139,15 +139,25 @@ impl StateTransition<'_> {
         }
     }
 
-    pub(in crate::apply) fn convert_moving_volumes(&mut self) {
-        let volumes: Vec<MovingVolume> = self.state.moving_volumes().cloned().collect();
-        for mut volume in volumes {
-            volume.convert_to_copy_statuses();
-            self.store_volume(volume);
+    pub(crate) fn store_volume(&mut self, volume: MovingVolume) {
+        let owner_node = |volume: &MovingVolume| volume.owner.map(|owner| owner.incarnation.node);
+        if let Some(before) = self.state.moving_volume(volume.id) {
+            invariant!(
+                volume.epoch >= before.epoch && volume.copy_revision >= before.copy_revision,
+                "the epoch and the revision of a volume never fall"
+            );
+            invariant!(
+                volume.owner.is_none()
+                    || owner_node(&volume) == owner_node(before)
+                    || volume.epoch > before.epoch,
+                "a volume gets a new owner only in a new epoch"
+            );
         }
-    }
-
-    pub(super) fn store_volume(&mut self, volume: MovingVolume) {
+        invariant!(
+            volume.owner.is_none() || volume.failure.is_none(),
+            "a failed volume has no owner"
+        );
+        invariant!(volume.owner.is_some() || !volume.is_owner_alone, "only an owner writes alone");
         self.state.moving_volumes.insert(volume.id, volume);
     }
 }
@@ -155,6 +165,7 @@ impl StateTransition<'_> {
 impl MovingVolume {
     /// Begins a new epoch for a node that has reported its device.
     pub(super) fn grant_to(&mut self, node: NodeId) {
+        invariant!(self.owner.is_none(), "a volume is granted only after its last grant has ended");
         self.epoch += 1;
         self.destination = None;
         self.owner = self.host(node).map(|host| VolumeOwner {

@@ -1,8 +1,5 @@
 //! State of single names of a file. A file may have several names (hard links), and deleting one of them leaves the
 //! others ([MS-FSA] 2.1.5.5 marks the link).
-//!
-//! Before version 8 of the state machine, a deletion concerned the file with all of its names. `delete_pending` is kept
-//! for that.
 
 use super::{FileState, Open};
 use crate::command::FileLocation;

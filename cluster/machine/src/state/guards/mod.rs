@@ -146,6 +146,7 @@ impl ClusterState {
     /// False if nothing can have to wait. Most commands then need no footprint.
     pub(crate) fn has_guards(&self) -> bool {
         self.layers().any(|layer| !layer.indexes.guards.0.is_empty())
+            && !self.has_legacy_rule(LegacyRule::WaitsWithoutGuards)
     }
 
     /// The first of `guards` that `user` cannot have now.
@@ -171,7 +172,7 @@ impl ClusterState {
 
     /// True if a storage step works beneath the file, or moves, deletes or checks a directory above it.
     pub(crate) fn is_tree_guarded_by_step(&self, file: FileKey, location: &FileLocation) -> bool {
-        if !self.has_guards() || self.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
+        if !self.has_guards() {
             return false;
         }
         let above = location.enclosing_directories().map(|dir| Guard::Tree(dir).shared());
