@@ -158,7 +158,7 @@ async fn a_founder_does_not_serve_beside_a_program_before_the_version_barrier() 
     tokio::select! {
         biased;
         // The founder goes on waiting, or has joined before it learned of the older program.
-        waited = updated => assert!(matches!(waited, Err(_) | Ok(Err(StartError::OlderMember(NodeId(2)))))),
+        waited = updated => assert!(matches!(waited, Err(_) | Ok(Err(StartError::OlderMember(2))))),
         _ = start(2, version_barrier::OLDEST_SERVED - 1) => panic!("a node serves below the barrier"),
     }
 }

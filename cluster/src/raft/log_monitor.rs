@@ -20,6 +20,7 @@ use super::peers::roster::MemberRoster;
 use super::stalls::StallDetector;
 use super::storage::Raft;
 use super::submit::submitter::CommandSubmitter;
+use super::version_barrier;
 use crate::command::{Command, NodeIncarnation};
 use crate::raft::peers::log_ends::NodeProcess;
 use crate::{shared_ticks, sometimes};
@@ -107,7 +108,9 @@ impl LogMonitor {
             self.refresh_free_space().await;
             self.enforce_size_limit().await;
             self.identities.log_ends.record_followers(self.raft(), self.own_process);
+            // Release 0.1.0 would take the saved ends for damage.
             if round == SPACE_CHECKS_PER_SAVE
+                && !version_barrier::is_closed(&self.submitter.replica.state())
                 && let Err(error) = self.identities.save_log_ends().await
             {
                 tracing::warn!(%error, "cannot record the replication progress of the other nodes: check the disk of the data directory");

@@ -23,7 +23,6 @@ use crate::kv::KeyValueStore;
 use crate::raft::incarnations;
 use crate::raft::messages::pb;
 use crate::raft::replica::LocalReplica;
-use crate::raft::version_barrier;
 use crate::sometimes;
 
 /// Why a node must not take part in the cluster. Each variant holds the node's id.
@@ -151,8 +150,7 @@ impl PeerIdentities {
     pub async fn save_log_ends(&self) -> io::Result<()> {
         let mut saved = self.saved_log_ends.lock().await;
         let log_ends = self.log_ends.all();
-        // Release 0.1.0 takes the longer value for damage.
-        if *saved == log_ends || version_barrier::is_closed(&self.replica.state()) {
+        if *saved == log_ends {
             return Ok(());
         }
         let directory_ids = self.directory_ids.lock().await.clone();

@@ -53,10 +53,10 @@ pub enum StartError {
     #[error("the cluster refuses this node: {0}")]
     Rejected(String),
     #[error(
-        "node {} has returned with a release before 0.5.0 while the cluster was being updated. Update it, and start \
-         this node again", .0.0
+        "node {0} has returned with a release before 0.5.0 while the cluster was being updated. Update it, and start \
+         this node again"
     )]
-    OlderMember(NodeId),
+    OlderMember(u64),
     #[error("the cluster refuses the join: {0:?}")]
     JoinRefused(CommandRefusal),
     #[error("the node was shut down before it had joined the cluster")]

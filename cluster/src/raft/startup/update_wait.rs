@@ -86,7 +86,7 @@ impl MemberStartup {
                 if let Err(error) = node.leave().await {
                     tracing::warn!(%error, "cannot leave the cluster");
                 }
-                return Err(StartError::OlderMember(member.node));
+                return Err(StartError::OlderMember(member.node.0));
             }
             let state = node.replica.state();
             let is_missing = |(member, program): &(MemberInfo, MemberProgram)| {

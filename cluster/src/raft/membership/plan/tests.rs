@@ -31,10 +31,15 @@ fn joined_at(version: u32, nodes: &[u64]) -> ClusterState {
         timers: ClusterTimers::default(),
     };
     apply(&mut state, 1, bootstrap.into());
-    apply(&mut state, 1, ClusterCommand::ActivateVersion { version }.into());
     for node in nodes {
         join(&mut state, *node, version);
     }
+    // No later command has this sequence number, so none counts as a repetition.
+    let NodeIncarnation { node, number: incarnation } = incarnation_of(&state, nodes[0]);
+    let submit = SubmitId { node, incarnation, sequence: 1 };
+    let command = ClusterCommand::ActivateVersion { version }.into();
+    state.apply(nodes.len() as u64 + 1, &CommandEntry { elapsed_nanos: 0, submit, command });
+    assert_eq!(state.version(), version);
     state
 }
 
