@@ -36,6 +36,8 @@ PAUSE_LIMIT = 10
 OWN_DISK = 20
 # The same if the case itself delays the fence-peer handler.
 LATE_HANDLER = PAUSE_LIMIT + transitions.HANDLER_DELAY_SECONDS
+# The same if XFS must replay hundreds of new files from its journal, with one iSCSI request after the other.
+LONG_JOURNAL = 20
 # The same for RBD, whose fence and attach start Ceph's large program three times.
 RBD_COMMANDS = 20
 # Without a spare for the part, the pause lasts as long as the fault.
@@ -151,7 +153,8 @@ CASES = [
     Case("backup", "is interrupted", "moving", BTRFS, offsite.copy_is_interrupted_by_failovers),
     Case("backup", "is overdue", "serving", BTRFS, offsite.overdue_copy_is_reported),
 
-    Case("volume", "fails over", "in each way", BOTH, failovers.each_kind),
+    Case("volume", "fails over", "in each way", DRBD, failovers.each_kind),
+    Case("volume", "fails over", "in each way", ISCSI, failovers.each_kind, LONG_JOURNAL),
     Case("volume", "fails over", "by commands", (Device.RBD,), failovers.each_fence_of_rbd, RBD_COMMANDS,
          start=Start.EMPTY_DISKS),
     Case("two volumes", "fail over", "serving", ISCSI, two_volumes.each_server_freezes),
