@@ -1,4 +1,4 @@
-//! Calls and responses that are longer than one packet ([C706] 12.6.2).
+//! Calls and responses that are longer than one packet (C706 12.6.2).
 
 use super::pdu::{FaultStatus, HEADER, MIN_FRAGMENT, Pdu, PduBody, PduFlags, Request, Response};
 

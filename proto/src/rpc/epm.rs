@@ -1,4 +1,4 @@
-//! The endpoint mapper, epmapper ([C706] appendices I and O, [MS-RPCE] 2.2.1.2): ept_map, by which a
+//! The endpoint mapper, epmapper (C706 appendices I and O, [MS-RPCE] 2.2.1.2): ept_map, by which a
 //! client finds the TCP port of an interface.
 
 use core::net::{IpAddr, Ipv4Addr};
@@ -29,7 +29,7 @@ const TOWERS_MAX: u32 = 500;
 const NOT_REGISTERED: u32 = 0x16C9_A0D6;
 
 open_enum! {
-    /// Protocol identifiers of floors ([C706] appendix I).
+    /// Protocol identifiers of floors (C706 appendix I).
     Protocol: u8 {
         TCP = 0x07;
         IP = 0x09;
@@ -86,7 +86,7 @@ impl MapRequest {
     }
 
     /// A referent id for the tower of the response. The pointers of ept_map are full pointers, so
-    /// an id that the request has used would denote the request's data ([C706] 14.3.11).
+    /// an id that the request has used would denote the request's data (C706 14.3.11).
     fn unused_referent(&self) -> u32 {
         let mut referent = 1;
         while self.referents.contains(&referent) {

@@ -1,4 +1,4 @@
-//! DCE/RPC over named pipes: the packets of the connection-oriented protocol, version 5.0 ([C706] chapter
+//! DCE/RPC over named pipes: the packets of the connection-oriented protocol, version 5.0 (C706 chapter
 //! 12, [MS-RPCE] 2.2.2), NDR for their stubs, and the interfaces that clients use on file servers.
 //!
 //! This is a codec, not a service: the server computes the results of calls. Little-endian NDR with

@@ -1,4 +1,4 @@
-//! NDR ([C706] chapter 14), as far as these interfaces need it: integers, pointers that may be
+//! NDR (C706 chapter 14), as far as these interfaces need it: integers, pointers that may be
 //! null, strings of 16-bit characters in both of their forms, and SIDs.
 //!
 //! Alignment counts from the first byte of the stub.

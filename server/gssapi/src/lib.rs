@@ -132,7 +132,7 @@ impl TicketAcceptor {
         self.step(OwnedContext::new(self.credentials.functions()), token)
     }
 
-    /// Returns the content of the AP-REQ in a token that [`TicketAcceptor::begin`] has accepted.
+    /// Returns the content of the AP-REQ in a token that [`TicketAcceptor::accept`] has accepted.
     pub fn inspect(&self, ap_request: &[u8]) -> Result<ApRequestInfo, GssError> {
         inspection::inspect(self.credentials.functions(), &self.keytab, ap_request)
     }

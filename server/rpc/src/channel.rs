@@ -1,4 +1,4 @@
-//! One association over a pipe: packets in, packets out ([C706] 12.6, [MS-RPCE] 3.3.1.5).
+//! One association over a pipe: packets in, packets out (C706 12.6, [MS-RPCE] 3.3.1.5).
 
 use std::collections::VecDeque;
 

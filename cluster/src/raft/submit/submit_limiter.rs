@@ -3,7 +3,7 @@
 //! For each node, the state remembers a limited number of outcomes, and of submits that never came. With far fewer
 //! submits under way, none is mistaken for one that was carried out before. Commands that end or restore something have
 //! permits of their own. They never wait behind commands that are refused for lack of space and submitted again.
-//! Reclaims are limited by the log's [`reconnect_limiter`](super::reconnect_limiter) as well.
+//! Reclaims are limited by the log's [`super::reconnect_limiter`] as well.
 
 use std::time::Duration;
 

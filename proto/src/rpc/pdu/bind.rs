@@ -1,4 +1,4 @@
-//! bind, bind_ack, bind_nak, and the corresponding packets for later contexts ([C706] 12.6.4.1 to 12.6.4.5).
+//! bind, bind_ack, bind_nak, and the corresponding packets for later contexts (C706 12.6.4.1 to 12.6.4.5).
 
 use super::{MAX_FRAGMENT, MIN_FRAGMENT, SyntaxId};
 use crate::wire::{DecodeError, Reader, Writer, open_enum};

@@ -1,4 +1,4 @@
-//! request, response and fault ([C706] 12.6.4.7 to 12.6.4.10).
+//! request, response and fault (C706 12.6.4.7 to 12.6.4.10).
 
 use core::fmt;
 
@@ -98,7 +98,7 @@ impl fmt::Debug for Response<'_> {
 }
 
 open_enum! {
-    /// Errors of a call below its interface ([C706] appendix E, [MS-RPCE] 2.2.2.4 and the codes of Win32).
+    /// Errors of a call below its interface (C706 appendix E, [MS-RPCE] 2.2.2.4 and the codes of Win32).
     FaultStatus: u32 {
         ACCESS_DENIED = 0x0000_0005;
         BAD_STUB_DATA = 0x0000_06F7;

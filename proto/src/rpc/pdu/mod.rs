@@ -1,4 +1,4 @@
-//! Packets of the connection-oriented protocol ([C706] 12.6).
+//! Packets of the connection-oriented protocol (C706 12.6).
 
 mod bind;
 mod call;
@@ -26,7 +26,7 @@ const SEC_TRAILER: usize = 8;
 
 /// The largest fragment. Windows and Samba offer the same value on pipes.
 pub const MAX_FRAGMENT: u16 = 4280;
-/// The fragment length that every implementation must accept ([C706] 12.6.3.1).
+/// The fragment length that every implementation must accept (C706 12.6.3.1).
 pub const MIN_FRAGMENT: u16 = 1432;
 
 open_enum! {

@@ -1,4 +1,4 @@
-//! One association over TCP: packets in, packets out ([C706] 12.6, [MS-RPCE] 3.3.1.5). No I/O,
+//! One association over TCP: packets in, packets out (C706 12.6, [MS-RPCE] 3.3.1.5). No I/O,
 //! except that a logon may wait for the cluster.
 
 use std::sync::Arc;
