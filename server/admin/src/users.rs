@@ -94,7 +94,8 @@ pub(super) fn ensure_denials_stay(
             denials().any(|other| kept.contains(&other.sid) && other.access.contains(denial.access))
         };
         if let Some(denial) = denials().find(|it| lost.contains(&&it.sid) && !stays(it)) {
-            let (share, user) = (&share.settings.name, &settings.name);
+            let share = &share.settings.name;
+            let user = &settings.name;
             return Err(Status::failed_precondition(format!(
                 "the share \"{share}\" denies \"{user}\" by the SID {}, which this change would take from the user. First deny \
                  the user by name, which you can revoke afterwards: holdfast share deny {share} {user}",

@@ -68,7 +68,8 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
 
 /// Calls that begin during the reconnect take message ids, and never send them.
 async fn check_skipped_ids(run: &mut RuleRun, mac: &mut Mac) -> RuleResult {
-    let (node, reconnect) = (run.any_node(), MacReconnect { skipped_ids: run.random.u8(1..4) });
+    let node = run.any_node();
+    let reconnect = MacReconnect { skipped_ids: run.random.u8(1..4) };
     run.begin_case(&(reconnect, node));
     mac.log_on_again(run, node, reconnect, || {}).await?;
     mac.reclaim_all(run).await?;
@@ -170,7 +171,8 @@ impl Mac {
         identify_as_mac(&client).await?;
         let mut opens = Vec::new();
         for _ in 0..OPENS {
-            let (name, create_guid) = (run.new_name(), run.new_guid());
+            let name = run.new_name();
+            let create_guid = run.new_guid();
             let mut create = requests::create(&name, requests::READ_WRITE);
             create.contexts.durable_request_v2 =
                 Some(requests::durable(create_guid, true, HANDLE_TIMEOUT));
@@ -198,7 +200,8 @@ impl Mac {
         let deadline = Instant::now() + RECONNECT_TIME_MAX;
         while Instant::now() < deadline {
             let negotiated_at = Arc::new(OnceLock::new());
-            let (recorded_at, on_negotiated) = (negotiated_at.clone(), on_negotiated.clone());
+            let recorded_at = negotiated_at.clone();
+            let on_negotiated = on_negotiated.clone();
             let observe = move || {
                 recorded_at.get_or_init(Instant::now);
                 on_negotiated();

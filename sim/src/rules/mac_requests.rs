@@ -45,7 +45,8 @@ async fn new_client(run: &mut RuleRun, is_mac: bool, is_available: bool) -> Rule
 
 /// The deviation `close-by-old-file-id`.
 async fn check_close_by_old_file_id(run: &mut RuleRun) -> RuleResult {
-    let (has_read_control, asks_for_attributes) = (run.percent(70), run.percent(30));
+    let has_read_control = run.percent(70);
+    let asks_for_attributes = run.percent(30);
     run.begin_case(&("a CLOSE with an old FileId", has_read_control, asks_for_attributes));
     let first = new_client(run, true, true).await?;
     let mut request = requests::create(&run.new_name(), requests::READ_WRITE);
@@ -74,7 +75,8 @@ async fn check_close_by_old_file_id(run: &mut RuleRun) -> RuleResult {
 
 /// The deviation `empty-lease-unreported`.
 async fn check_empty_lease(run: &mut RuleRun) -> RuleResult {
-    let (is_mac, is_available) = (run.percent(75), run.percent(75));
+    let is_mac = run.percent(75);
+    let is_available = run.percent(75);
     let state = run.pick(&[LeaseState::NONE, LeaseState::NONE, LeaseState::READ]);
     run.begin_case(&("a lease", state, is_mac, is_available));
     let client = new_client(run, is_mac, is_available).await?;
