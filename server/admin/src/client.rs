@@ -39,6 +39,8 @@ pub enum AdminError {
     OutcomeUnknown(String),
 }
 
+type AdminResult<T> = Result<T, AdminError>;
+
 impl From<Status> for AdminError {
     fn from(status: Status) -> AdminError {
         match status.code() {
@@ -65,7 +67,7 @@ pub struct AdminClient {
 
 impl AdminClient {
     /// Connects to the node of a data directory.
-    pub async fn connect(data_directory: &DataDirectory) -> Result<AdminClient, AdminError> {
+    pub async fn connect(data_directory: &DataDirectory) -> AdminResult<AdminClient> {
         Self::connect_with_timeout(data_directory, REPLY_TIMEOUT).await
     }
 
@@ -73,7 +75,7 @@ impl AdminClient {
     pub async fn connect_with_timeout(
         data_directory: &DataDirectory,
         reply_timeout: Duration,
-    ) -> Result<AdminClient, AdminError> {
+    ) -> AdminResult<AdminClient> {
         let unreachable = |reason: String| AdminError::NodeUnreachable {
             data_directory: data_directory.path().to_owned(),
             reason,
@@ -111,14 +113,11 @@ impl AdminClient {
     }
 
     /// Reads the node's view of its cluster.
-    pub async fn status(&mut self) -> Result<pb::StatusReply, AdminError> {
+    pub async fn status(&mut self) -> AdminResult<pb::StatusReply> {
         Ok(self.stub.status(pb::StatusRequest {}).await?.into_inner())
     }
 
-    pub async fn report_maintenance(
-        &mut self,
-        report: pb::MaintenanceReport,
-    ) -> Result<(), AdminError> {
+    pub async fn report_maintenance(&mut self, report: pb::MaintenanceReport) -> AdminResult<()> {
         self.stub.report_maintenance(report).await?;
         Ok(())
     }
@@ -130,7 +129,7 @@ impl AdminClient {
         name: &str,
         password: &str,
         sids: Option<pb::Sids>,
-    ) -> Result<(), AdminError> {
+    ) -> AdminResult<()> {
         let nt_hash = NtHash::of_password(password).expose().to_vec();
         let salt = u128::from(HostRandom.next_u64()) << 64 | u128::from(HostRandom.next_u64());
         let kerberos_keys = kerberos_keys(password, salt).to_vec();
@@ -148,7 +147,7 @@ impl AdminClient {
         name: &str,
         sids: Option<pb::Sids>,
         disabled: Option<bool>,
-    ) -> Result<(), AdminError> {
+    ) -> AdminResult<()> {
         let put = pb::Put::Change.into();
         let name = name.to_owned();
         let nt_hash = Vec::new();
@@ -163,62 +162,62 @@ impl AdminClient {
         &mut self,
         users: Vec<pb::ImportedUser>,
         replace: bool,
-    ) -> Result<(), AdminError> {
+    ) -> AdminResult<()> {
         self.stub.import_users(pb::ImportUsersRequest { users, replace }).await?;
         Ok(())
     }
 
     /// Adds a group of users.
-    pub async fn add_group(&mut self, name: &str) -> Result<(), AdminError> {
+    pub async fn add_group(&mut self, name: &str) -> AdminResult<()> {
         self.stub.add_group(pb::GroupRequest { name: name.to_owned() }).await?;
         Ok(())
     }
 
     /// Removes a group. Its users stay.
-    pub async fn remove_group(&mut self, name: &str) -> Result<(), AdminError> {
+    pub async fn remove_group(&mut self, name: &str) -> AdminResult<()> {
         self.stub.remove_group(pb::GroupRequest { name: name.to_owned() }).await?;
         Ok(())
     }
 
     /// Every group, by name.
-    pub async fn groups(&mut self) -> Result<Vec<pb::Group>, AdminError> {
+    pub async fn groups(&mut self) -> AdminResult<Vec<pb::Group>> {
         Ok(self.stub.list_groups(pb::ListGroupsRequest {}).await?.into_inner().groups)
     }
 
     /// Adds users to a group, and removes users from it.
-    pub async fn change_group(&mut self, change: pb::ChangeGroupRequest) -> Result<(), AdminError> {
+    pub async fn change_group(&mut self, change: pb::ChangeGroupRequest) -> AdminResult<()> {
         self.stub.change_group(change).await?;
         Ok(())
     }
 
     /// Removes a user.
-    pub async fn remove_user(&mut self, name: &str) -> Result<(), AdminError> {
+    pub async fn remove_user(&mut self, name: &str) -> AdminResult<()> {
         self.stub.remove_user(pb::RemoveUserRequest { name: name.to_owned() }).await?;
         Ok(())
     }
 
     /// Every user, by name.
-    pub async fn users(&mut self) -> Result<Vec<pb::User>, AdminError> {
+    pub async fn users(&mut self) -> AdminResult<Vec<pb::User>> {
         let list = self.stub.list_users(pb::ListUsersRequest {}).await?.into_inner();
         self.record_staleness(list.as_of_micros);
         Ok(list.users)
     }
 
     /// Adds a share, or changes one.
-    pub async fn put_share(&mut self, put: pb::Put, share: pb::Share) -> Result<(), AdminError> {
+    pub async fn put_share(&mut self, put: pb::Put, share: pb::Share) -> AdminResult<()> {
         let request = pb::PutShareRequest { put: put.into(), share: Some(share) };
         self.stub.put_share(request).await?;
         Ok(())
     }
 
     /// Removes a share.
-    pub async fn remove_share(&mut self, name: &str) -> Result<(), AdminError> {
+    pub async fn remove_share(&mut self, name: &str) -> AdminResult<()> {
         self.stub.remove_share(pb::RemoveShareRequest { name: name.to_owned() }).await?;
         Ok(())
     }
 
     /// Every share, by name.
-    pub async fn shares(&mut self) -> Result<Vec<pb::Share>, AdminError> {
+    pub async fn shares(&mut self) -> AdminResult<Vec<pb::Share>> {
         let list = self.stub.list_shares(pb::ListSharesRequest {}).await?.into_inner();
         self.record_staleness(list.as_of_micros);
         Ok(list.shares)
@@ -228,34 +227,30 @@ impl AdminClient {
     pub async fn change_share_access(
         &mut self,
         change: pb::ChangeShareAccessRequest,
-    ) -> Result<(), AdminError> {
+    ) -> AdminResult<()> {
         self.stub.change_share_access(change).await?;
         Ok(())
     }
 
     /// Who may use a share.
-    pub async fn share_access(&mut self, share: &str) -> Result<pb::ShareAccessReply, AdminError> {
+    pub async fn share_access(&mut self, share: &str) -> AdminResult<pb::ShareAccessReply> {
         let request = pb::ShareAccessRequest { share: share.to_owned() };
         Ok(self.stub.share_access(request).await?.into_inner())
     }
 
     /// Sets what is written to the audit logs.
-    pub async fn set_audit(&mut self, share: &str, kinds: Vec<String>) -> Result<(), AdminError> {
+    pub async fn set_audit(&mut self, share: &str, kinds: Vec<String>) -> AdminResult<()> {
         self.stub.set_audit(pb::SetAuditRequest { share: share.to_owned(), kinds }).await?;
         Ok(())
     }
 
     /// What is written to the audit logs.
-    pub async fn audit_settings(&mut self) -> Result<Vec<pb::AuditSetting>, AdminError> {
+    pub async fn audit_settings(&mut self) -> AdminResult<Vec<pb::AuditSetting>> {
         Ok(self.stub.list_audit(pb::ListAuditRequest {}).await?.into_inner().settings)
     }
 
     /// Which rules decide what a user may do with a file.
-    pub async fn explain_access(
-        &mut self,
-        user: &str,
-        path: &str,
-    ) -> Result<pb::WhyReply, AdminError> {
+    pub async fn explain_access(&mut self, user: &str, path: &str) -> AdminResult<pb::WhyReply> {
         let request = pb::WhyRequest { user: user.to_owned(), path: path.to_owned() };
         Ok(self.stub.why(request).await?.into_inner())
     }
@@ -266,56 +261,50 @@ impl AdminClient {
         &mut self,
         required: bool,
         accept_unencrypted: bool,
-    ) -> Result<(), AdminError> {
+    ) -> AdminResult<()> {
         let rule = pb::SetEncryptionRequest { required, accept_unencrypted };
         self.stub.set_encryption(rule).await?;
         Ok(())
     }
 
     /// Writes a new volume id file, which assigns the volume to the node's cluster.
-    pub async fn adopt_volume(&mut self, volume: u64) -> Result<(), AdminError> {
+    pub async fn adopt_volume(&mut self, volume: u64) -> AdminResult<()> {
         self.stub.adopt_volume(pb::AdoptVolumeRequest { volume }).await?;
         Ok(())
     }
 
     /// Makes the cluster a member of the keytab's realm, or adds newer keys.
-    pub async fn put_keytab(&mut self, request: pb::PutKeytabRequest) -> Result<(), AdminError> {
+    pub async fn put_keytab(&mut self, request: pb::PutKeytabRequest) -> AdminResult<()> {
         self.stub.put_keytab(request).await?;
         Ok(())
     }
 
     /// Changes who may log on with NTLM, and who administers the cluster.
-    pub async fn set_domain_rules(
-        &mut self,
-        rules: pb::SetDomainRulesRequest,
-    ) -> Result<(), AdminError> {
+    pub async fn set_domain_rules(&mut self, rules: pb::SetDomainRulesRequest) -> AdminResult<()> {
         self.stub.set_domain_rules(rules).await?;
         Ok(())
     }
 
     /// Requests a new password for the cluster's account. The domain status shows the progress.
-    pub async fn change_machine_password(
-        &mut self,
-        take_over_account: bool,
-    ) -> Result<(), AdminError> {
+    pub async fn change_machine_password(&mut self, take_over_account: bool) -> AdminResult<()> {
         let request = pb::ChangeMachinePasswordRequest { take_over_account };
         self.stub.change_machine_password(request).await?;
         Ok(())
     }
 
     /// Ends the cluster's membership in its domain.
-    pub async fn leave_domain(&mut self) -> Result<(), AdminError> {
+    pub async fn leave_domain(&mut self) -> AdminResult<()> {
         self.stub.leave_domain(pb::LeaveDomainRequest {}).await?;
         Ok(())
     }
 
     /// The cluster's domain membership, as seen by this node.
-    pub async fn domain_status(&mut self) -> Result<pb::DomainStatus, AdminError> {
+    pub async fn domain_status(&mut self) -> AdminResult<pb::DomainStatus> {
         Ok(self.stub.show_domain(pb::ShowDomainRequest {}).await?.into_inner())
     }
 
     /// The volumes that one host mounts at a time.
-    pub async fn moving_volumes(&mut self) -> Result<Vec<pb::MovingVolume>, AdminError> {
+    pub async fn moving_volumes(&mut self) -> AdminResult<Vec<pb::MovingVolume>> {
         Ok(self.stub.list_volumes(pb::ListVolumesRequest {}).await?.into_inner().volumes)
     }
 
@@ -325,7 +314,7 @@ impl AdminClient {
         listed: &pb::MovingVolume,
         action: pb::change_volume_request::Action,
         node: u64,
-    ) -> Result<(), AdminError> {
+    ) -> AdminResult<()> {
         let pb::MovingVolume { volume, epoch, .. } = *listed;
         let request = pb::ChangeVolumeRequest { volume, epoch, action: action.into(), node };
         self.stub.change_volume(request).await?;
@@ -333,44 +322,40 @@ impl AdminClient {
     }
 
     /// Adds a floating address.
-    pub async fn add_address(&mut self, request: pb::AddressRequest) -> Result<(), AdminError> {
+    pub async fn add_address(&mut self, request: pb::AddressRequest) -> AdminResult<()> {
         self.stub.add_address(request).await?;
         Ok(())
     }
 
     /// Removes a floating address.
-    pub async fn remove_address(&mut self, address: &str) -> Result<(), AdminError> {
+    pub async fn remove_address(&mut self, address: &str) -> AdminResult<()> {
         let request = pb::AddressRequest { address: address.to_owned(), ..Default::default() };
         self.stub.remove_address(request).await?;
         Ok(())
     }
 
     /// Moves a floating address to a node.
-    pub async fn move_address(&mut self, address: &str, node: u64) -> Result<(), AdminError> {
+    pub async fn move_address(&mut self, address: &str, node: u64) -> AdminResult<()> {
         let request = pb::MoveAddressRequest { address: address.to_owned(), node };
         self.stub.move_address(request).await?;
         Ok(())
     }
 
     /// Spreads the floating addresses evenly over the nodes.
-    pub async fn spread_addresses(&mut self) -> Result<(), AdminError> {
+    pub async fn spread_addresses(&mut self) -> AdminResult<()> {
         self.stub.spread_addresses(pb::SpreadAddressesRequest {}).await?;
         Ok(())
     }
 
     /// Every floating address, in order.
-    pub async fn addresses(&mut self) -> Result<Vec<pb::Address>, AdminError> {
+    pub async fn addresses(&mut self) -> AdminResult<Vec<pb::Address>> {
         let list = self.stub.list_addresses(pb::ListAddressesRequest {}).await?.into_inner();
         self.record_staleness(list.as_of_micros);
         Ok(list.addresses)
     }
 
     /// Every open at or below a path, and of a user, by number. An empty argument selects all.
-    pub async fn files(
-        &mut self,
-        below: &str,
-        user: &str,
-    ) -> Result<Vec<pb::OpenFile>, AdminError> {
+    pub async fn files(&mut self, below: &str, user: &str) -> AdminResult<Vec<pb::OpenFile>> {
         let mut files: Vec<pb::OpenFile> = Vec::new();
         loop {
             let after = files.last().map_or(0, |file| file.id);
@@ -389,14 +374,14 @@ impl AdminClient {
     /// Every session, and the first few hundred open files. Without a quorum, both may be outdated.
     pub async fn sessions_and_files(
         &mut self,
-    ) -> Result<(Vec<pb::Session>, Vec<pb::OpenFile>), AdminError> {
+    ) -> AdminResult<(Vec<pb::Session>, Vec<pb::OpenFile>)> {
         let sessions = self.stub.list_sessions(pb::ListSessionsRequest {}).await?.into_inner();
         let files = self.stub.list_files(pb::ListFilesRequest::default()).await?.into_inner();
         Ok((sessions.sessions, files.files))
     }
 
     /// Who uses the files at a path, and who waits for them.
-    pub async fn explain_file(&mut self, path: &str) -> Result<Vec<pb::FileUse>, AdminError> {
+    pub async fn explain_file(&mut self, path: &str) -> AdminResult<Vec<pb::FileUse>> {
         let request = pb::ExplainFileRequest { path: path.to_owned() };
         let reply = self.stub.explain_file(request).await?.into_inner();
         self.record_staleness(reply.as_of_micros);
@@ -404,26 +389,26 @@ impl AdminClient {
     }
 
     /// Every session, by id.
-    pub async fn sessions(&mut self) -> Result<Vec<pb::Session>, AdminError> {
+    pub async fn sessions(&mut self) -> AdminResult<Vec<pb::Session>> {
         let list = self.stub.list_sessions(pb::ListSessionsRequest {}).await?.into_inner();
         self.record_staleness(list.as_of_micros);
         Ok(list.sessions)
     }
 
     /// Asks the client of a session to use another node.
-    pub async fn move_session(&mut self, id: u64, to: u64) -> Result<(), AdminError> {
+    pub async fn move_session(&mut self, id: u64, to: u64) -> AdminResult<()> {
         self.stub.move_session(pb::MoveSessionRequest { id, to }).await?;
         Ok(())
     }
 
     /// Ends a session, and closes its files.
-    pub async fn close_session(&mut self, id: u64) -> Result<(), AdminError> {
+    pub async fn close_session(&mut self, id: u64) -> AdminResult<()> {
         self.stub.close_session(pb::CloseSessionRequest { id }).await?;
         Ok(())
     }
 
     /// Reads the settings of the cluster, as the content of a file.
-    pub async fn export_settings(&mut self) -> Result<String, AdminError> {
+    pub async fn export_settings(&mut self) -> AdminResult<String> {
         let reply = self.stub.export_settings(pb::ExportSettingsRequest {}).await?.into_inner();
         self.record_staleness(reply.as_of_micros);
         Ok(reply.text)
@@ -433,7 +418,7 @@ impl AdminClient {
     pub async fn import_settings(
         &mut self,
         request: pb::ImportSettingsRequest,
-    ) -> Result<Vec<pb::ImportStep>, AdminError> {
+    ) -> AdminResult<Vec<pb::ImportStep>> {
         let request = pb::ImportSettingsRequest { list_problems: true, ..request };
         let reply = self.stub.import_settings(request).await?.into_inner();
         steps_or_problems(reply)
@@ -443,12 +428,12 @@ impl AdminClient {
     pub async fn apply_settings(
         &mut self,
         request: pb::ApplySettingsRequest,
-    ) -> Result<Vec<pb::ImportStep>, AdminError> {
+    ) -> AdminResult<Vec<pb::ImportStep>> {
         steps_or_problems(self.stub.apply_settings(request).await?.into_inner())
     }
 
     /// The settings as a file for version control.
-    pub async fn export_settings_without_secrets(&mut self) -> Result<String, AdminError> {
+    pub async fn export_settings_without_secrets(&mut self) -> AdminResult<String> {
         let reply = self
             .stub
             .export_settings_without_secrets(pb::ExportSettingsRequest {})
@@ -459,7 +444,7 @@ impl AdminClient {
     }
 
     /// Whether the storage enforces the size limit of a share.
-    pub async fn share_quota(&mut self, share: String) -> Result<pb::ShareQuotaReply, AdminError> {
+    pub async fn share_quota(&mut self, share: String) -> AdminResult<pb::ShareQuotaReply> {
         Ok(self.stub.share_quota(pb::ShareAccessRequest { share }).await?.into_inner())
     }
 
@@ -468,7 +453,7 @@ impl AdminClient {
         &mut self,
         path: String,
         change: Option<pb::AclChange>,
-    ) -> Result<pb::FileAcl, AdminError> {
+    ) -> AdminResult<pb::FileAcl> {
         Ok(self.stub.edit_acl(pb::EditAclRequest { path, change }).await?.into_inner())
     }
 
@@ -476,20 +461,17 @@ impl AdminClient {
     pub async fn propagate_acl(
         &mut self,
         request: pb::PropagateAclRequest,
-    ) -> Result<pb::PropagateAclReply, AdminError> {
+    ) -> AdminResult<pb::PropagateAclReply> {
         Ok(self.stub.propagate_acl(request).await?.into_inner())
     }
 
     /// Returns the secret of the new token.
-    pub async fn add_console_token(
-        &mut self,
-        token: pb::ConsoleToken,
-    ) -> Result<String, AdminError> {
+    pub async fn add_console_token(&mut self, token: pb::ConsoleToken) -> AdminResult<String> {
         Ok(self.stub.add_console_token(token).await?.into_inner().secret)
     }
 
     /// The tokens for the console, without their secrets.
-    pub async fn list_console_tokens(&mut self) -> Result<Vec<pb::ConsoleToken>, AdminError> {
+    pub async fn list_console_tokens(&mut self) -> AdminResult<Vec<pb::ConsoleToken>> {
         Ok(self
             .stub
             .list_console_tokens(pb::ListConsoleTokensRequest {})
@@ -499,7 +481,7 @@ impl AdminClient {
     }
 
     /// Revokes a token on all nodes.
-    pub async fn remove_console_token(&mut self, name: String) -> Result<(), AdminError> {
+    pub async fn remove_console_token(&mut self, name: String) -> AdminResult<()> {
         self.stub.remove_console_token(pb::ConsoleToken { name, read_only: false }).await?;
         Ok(())
     }
@@ -507,12 +489,12 @@ impl AdminClient {
     pub async fn change_privileges(
         &mut self,
         request: pb::ChangePrivilegesRequest,
-    ) -> Result<(), AdminError> {
+    ) -> AdminResult<()> {
         self.stub.change_privileges(request).await?;
         Ok(())
     }
 
-    pub async fn list_privileges(&mut self) -> Result<Vec<pb::PrivilegeGrant>, AdminError> {
+    pub async fn list_privileges(&mut self) -> AdminResult<Vec<pb::PrivilegeGrant>> {
         Ok(self.stub.list_privileges(pb::ListPrivilegesRequest {}).await?.into_inner().grants)
     }
 
@@ -520,11 +502,11 @@ impl AdminClient {
     pub async fn change_snapshots(
         &mut self,
         request: pb::ChangeSnapshotsRequest,
-    ) -> Result<String, AdminError> {
+    ) -> AdminResult<String> {
         Ok(self.stub.change_snapshots(request).await?.into_inner().name)
     }
 
-    pub async fn list_snapshots(&mut self) -> Result<pb::SnapshotList, AdminError> {
+    pub async fn list_snapshots(&mut self) -> AdminResult<pb::SnapshotList> {
         Ok(self.stub.list_snapshots(pb::ListSnapshotsRequest {}).await?.into_inner())
     }
 
@@ -541,7 +523,7 @@ impl AdminClient {
     }
 
     /// Closes an open, whichever node serves it.
-    pub async fn close_file(&mut self, id: u64) -> Result<(), AdminError> {
+    pub async fn close_file(&mut self, id: u64) -> AdminResult<()> {
         self.stub.close_file(pb::CloseFileRequest { id }).await?;
         Ok(())
     }
@@ -550,7 +532,7 @@ impl AdminClient {
     pub async fn fence_node(
         &mut self,
         request: pb::FenceNodeRequest,
-    ) -> Result<pb::FenceNodeReply, AdminError> {
+    ) -> AdminResult<pb::FenceNodeReply> {
         Ok(self.stub.fence_node(request).await?.into_inner())
     }
 
@@ -558,7 +540,7 @@ impl AdminClient {
     pub async fn drain_node(
         &mut self,
         request: pb::DrainNodeRequest,
-    ) -> Result<pb::DrainNodeReply, AdminError> {
+    ) -> AdminResult<pb::DrainNodeReply> {
         Ok(self.stub.drain_node(request).await?.into_inner())
     }
 
@@ -566,23 +548,23 @@ impl AdminClient {
     pub async fn change_members(
         &mut self,
         request: pb::ChangeMembersRequest,
-    ) -> Result<pb::ChangeMembersReply, AdminError> {
+    ) -> AdminResult<pb::ChangeMembersReply> {
         Ok(self.stub.change_members(request).await?.into_inner())
     }
 
     /// Puts a node back into service.
-    pub async fn resume_node(&mut self, node: u64) -> Result<pb::ResumeNodeReply, AdminError> {
+    pub async fn resume_node(&mut self, node: u64) -> AdminResult<pb::ResumeNodeReply> {
         Ok(self.stub.resume_node(pb::ResumeNodeRequest { node }).await?.into_inner())
     }
 
     /// Which nodes allow faults.
-    pub async fn fault_targets(&mut self) -> Result<pb::FaultTargets, AdminError> {
+    pub async fn fault_targets(&mut self) -> AdminResult<pb::FaultTargets> {
         let request = pb::ListFaultTargetsRequest {};
         Ok(self.stub.list_fault_targets(request).await?.into_inner())
     }
 
     /// Injects a fault into a node.
-    pub async fn inject_fault(&mut self, request: pb::BeginFaultRequest) -> Result<(), AdminError> {
+    pub async fn inject_fault(&mut self, request: pb::BeginFaultRequest) -> AdminResult<()> {
         self.stub.begin_fault(request).await?;
         Ok(())
     }
@@ -591,7 +573,7 @@ impl AdminClient {
     pub async fn start_canary(
         &mut self,
         request: pb::StartCanaryRequest,
-    ) -> Result<pb::DrillStepReply, AdminError> {
+    ) -> AdminResult<pb::DrillStepReply> {
         Ok(self.stub.start_canary(request).await?.into_inner())
     }
 
@@ -599,18 +581,18 @@ impl AdminClient {
     pub async fn test_client_port(
         &mut self,
         request: pb::TestClientPortRequest,
-    ) -> Result<pb::DrillStepReply, AdminError> {
+    ) -> AdminResult<pb::DrillStepReply> {
         Ok(self.stub.test_client_port(request).await?.into_inner())
     }
 
     /// Has the node measure its connections to its peers.
-    pub async fn examine_peers(&mut self) -> Result<Vec<pb::Finding>, AdminError> {
+    pub async fn examine_peers(&mut self) -> AdminResult<Vec<pb::Finding>> {
         let request = pb::ExaminePeersRequest {};
         Ok(self.stub.examine_peers(request).await?.into_inner().findings)
     }
 
     /// Runs the coherence test of a volume on all live nodes.
-    pub async fn examine_volume(&mut self, volume: u64) -> Result<Vec<pb::Finding>, AdminError> {
+    pub async fn examine_volume(&mut self, volume: u64) -> AdminResult<Vec<pb::Finding>> {
         let request = pb::ExamineVolumeRequest { volume };
         Ok(self.stub.examine_volume(request).await?.into_inner().findings)
     }
@@ -619,7 +601,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// The node does not answer.
-    pub async fn examination_activity(&mut self, volume: u64) -> Result<String, AdminError> {
+    pub async fn examination_activity(&mut self, volume: u64) -> AdminResult<String> {
         let request = pb::ExamineVolumeRequest { volume };
         Ok(self.stub.show_examination(request).await?.into_inner().activity)
     }
@@ -649,7 +631,7 @@ async fn listener_pid(socket: &AdminSocket) -> io::Result<Option<u32>> {
     Ok(credentials.pid().filter(|pid| *pid > 0).map(i32::unsigned_abs))
 }
 
-fn steps_or_problems(reply: pb::ImportSettingsReply) -> Result<Vec<pb::ImportStep>, AdminError> {
+fn steps_or_problems(reply: pb::ImportSettingsReply) -> AdminResult<Vec<pb::ImportStep>> {
     match &reply.problems[..] {
         [] => Ok(reply.steps),
         [problem] => Err(AdminError::Refused(problem.clone())),

@@ -18,6 +18,7 @@ use holdfast_auth::cluster_sid;
 use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::ClusterState;
 use holdfast_host::fence::FenceHistory;
 use holdfast_node::metrics::MetricsSnapshot;
 use holdfast_node::open_files;
@@ -42,6 +43,9 @@ use super::{
 };
 use crate::access_explanation;
 use crate::state_view::{self, PreJoinState, StateView};
+
+/// The result of a call of the admin protocol.
+type Reply<T> = Result<Response<T>, Status>;
 
 /// The admin service of one node. It runs before the node joins, so that an administrator can find
 /// out why a join does not complete.
@@ -85,7 +89,7 @@ impl AdminService {
     }
 
     /// The state that this node has now, which may lag. None before it has read its log.
-    pub(super) fn local_state(&self) -> Option<Arc<holdfast_cluster::state::ClusterState>> {
+    pub(super) fn local_state(&self) -> Option<Arc<ClusterState>> {
         match self.joined.get() {
             Some(joined) => Some(joined.cluster.state()),
             None => self.pre_join.view.state().map(|(state, _)| state),
@@ -147,6 +151,12 @@ impl AdminService {
         self.cluster()?.read_index().await.map_err(submit_error_status)
     }
 
+    /// The state with everything that was acknowledged before.
+    async fn current_state(&self) -> Result<Arc<ClusterState>, Status> {
+        self.catch_up().await?;
+        Ok(self.cluster()?.state())
+    }
+
     async fn ensure_exists(&self, exists: bool, subject: &str) -> Result<(), Status> {
         if exists { Ok(()) } else { Err(refusal_status(CommandRefusal::NotFound, subject)) }
     }
@@ -154,10 +164,7 @@ impl AdminService {
 
 #[async_trait]
 impl Admin for AdminService {
-    async fn status(
-        &self,
-        _: Request<pb::StatusRequest>,
-    ) -> Result<Response<pb::StatusReply>, Status> {
+    async fn status(&self, _: Request<pb::StatusRequest>) -> Reply<pb::StatusReply> {
         Ok(Response::new(match self.joined.get() {
             Some(joined) => status_after_join(joined, &self.fence_log).await,
             None => status_before_join(
@@ -169,19 +176,13 @@ impl Admin for AdminService {
         }))
     }
 
-    async fn report_maintenance(
-        &self,
-        request: Request<pb::MaintenanceReport>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn report_maintenance(&self, request: Request<pb::MaintenanceReport>) -> Reply<pb::Done> {
         let joined = self.joined()?;
         joined.maintenance.set(request.into_inner(), joined.node.clock.boot())?;
         Ok(Response::new(pb::Done {}))
     }
 
-    async fn put_user(
-        &self,
-        request: Request<pb::PutUserRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn put_user(&self, request: Request<pb::PutUserRequest>) -> Reply<pb::Done> {
         let request = request.into_inner();
         let subject = format!("user \"{}\"", request.name);
         let replace = request.put == i32::from(pb::Put::Change);
@@ -209,19 +210,13 @@ impl Admin for AdminService {
         self.submit_with(ClusterCommand::PutUser { settings, replace }, explain_refusal).await
     }
 
-    async fn remove_user(
-        &self,
-        request: Request<pb::RemoveUserRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn remove_user(&self, request: Request<pb::RemoveUserRequest>) -> Reply<pb::Done> {
         let name = request.into_inner().name;
         let subject = format!("user \"{name}\"");
         self.submit(ClusterCommand::RemoveUser { name }, &subject).await
     }
 
-    async fn list_users(
-        &self,
-        _: Request<pb::ListUsersRequest>,
-    ) -> Result<Response<pb::UserList>, Status> {
+    async fn list_users(&self, _: Request<pb::ListUsersRequest>) -> Reply<pb::UserList> {
         let view = self.read_state().await?;
         let state = &view.state;
         let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
@@ -229,47 +224,31 @@ impl Admin for AdminService {
         Ok(Response::new(pb::UserList { as_of_micros, ..users::list(state, cluster_id) }))
     }
 
-    async fn import_users(
-        &self,
-        request: Request<pb::ImportUsersRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn import_users(&self, request: Request<pb::ImportUsersRequest>) -> Reply<pb::Done> {
         let command = users::import_command(&self.cluster()?.state(), request.into_inner())?;
         self.submit(command, "one of these users").await
     }
 
-    async fn add_group(
-        &self,
-        request: Request<pb::GroupRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn add_group(&self, request: Request<pb::GroupRequest>) -> Reply<pb::Done> {
         let name = request.into_inner().name;
         check_group_name(&name)?;
         let subject = format!("user or group \"{name}\"");
         self.submit(ClusterCommand::PutGroup { name }, &subject).await
     }
 
-    async fn remove_group(
-        &self,
-        request: Request<pb::GroupRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn remove_group(&self, request: Request<pb::GroupRequest>) -> Reply<pb::Done> {
         let name = request.into_inner().name;
         let subject = format!("group \"{name}\"");
         self.submit(ClusterCommand::RemoveGroup { name }, &subject).await
     }
 
-    async fn list_groups(
-        &self,
-        _: Request<pb::ListGroupsRequest>,
-    ) -> Result<Response<pb::GroupList>, Status> {
-        self.catch_up().await?;
-        let state = self.cluster()?.state();
+    async fn list_groups(&self, _: Request<pb::ListGroupsRequest>) -> Reply<pb::GroupList> {
+        let state = self.current_state().await?;
         let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
         Ok(Response::new(users::list_groups(&state, cluster_id)))
     }
 
-    async fn change_group(
-        &self,
-        request: Request<pb::ChangeGroupRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn change_group(&self, request: Request<pb::ChangeGroupRequest>) -> Reply<pb::Done> {
         self.catch_up().await?;
         let pb::ChangeGroupRequest { group, added, removed } = request.into_inner();
         let state = self.cluster()?.state();
@@ -283,26 +262,17 @@ impl Admin for AdminService {
         self.submit(ClusterCommand::ChangeMembers { group, added, removed }, &subject).await
     }
 
-    async fn put_share(
-        &self,
-        request: Request<pb::PutShareRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn put_share(&self, request: Request<pb::PutShareRequest>) -> Reply<pb::Done> {
         self.add_or_change_share(request.into_inner()).await
     }
 
-    async fn remove_share(
-        &self,
-        request: Request<pb::RemoveShareRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn remove_share(&self, request: Request<pb::RemoveShareRequest>) -> Reply<pb::Done> {
         let name = request.into_inner().name;
         let command = ClusterCommand::RemoveShare { name: name.clone() };
         self.submit_with(command, |refusal| share_removal_status(refusal, &name)).await
     }
 
-    async fn list_shares(
-        &self,
-        _: Request<pb::ListSharesRequest>,
-    ) -> Result<Response<pb::ShareList>, Status> {
+    async fn list_shares(&self, _: Request<pb::ListSharesRequest>) -> Reply<pb::ShareList> {
         let view = self.read_state().await?;
         let shares = view.state.shares().map(|record| share_to_proto(&record.settings)).collect();
         Ok(Response::new(pb::ShareList { shares, as_of_micros: view.stale_since_micros() }))
@@ -311,7 +281,7 @@ impl Admin for AdminService {
     async fn change_share_access(
         &self,
         request: Request<pb::ChangeShareAccessRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    ) -> Reply<pb::Done> {
         self.catch_up().await?;
         let request = request.into_inner();
         let name = request.share.clone();
@@ -323,16 +293,13 @@ impl Admin for AdminService {
     async fn share_access(
         &self,
         request: Request<pb::ShareAccessRequest>,
-    ) -> Result<Response<pb::ShareAccessReply>, Status> {
+    ) -> Reply<pb::ShareAccessReply> {
         self.catch_up().await?;
         let reply = share_access::list(&self.joined()?.node, &request.get_ref().share).await;
         reply.map(Response::new)
     }
 
-    async fn set_audit(
-        &self,
-        request: Request<pb::SetAuditRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn set_audit(&self, request: Request<pb::SetAuditRequest>) -> Reply<pb::Done> {
         let request = request.into_inner();
         let subject = match &*request.share {
             "" => "the cluster".to_owned(),
@@ -341,82 +308,60 @@ impl Admin for AdminService {
         self.submit(audit::set_command(request)?, &subject).await
     }
 
-    async fn list_audit(
-        &self,
-        _: Request<pb::ListAuditRequest>,
-    ) -> Result<Response<pb::AuditList>, Status> {
-        self.catch_up().await?;
-        Ok(Response::new(audit::list(&self.cluster()?.state())))
+    async fn list_audit(&self, _: Request<pb::ListAuditRequest>) -> Reply<pb::AuditList> {
+        let state = self.current_state().await?;
+        Ok(Response::new(audit::list(&state)))
     }
 
-    async fn why(
-        &self,
-        request: Request<pb::WhyRequest>,
-    ) -> Result<Response<pb::WhyReply>, Status> {
+    async fn why(&self, request: Request<pb::WhyRequest>) -> Reply<pb::WhyReply> {
         self.catch_up().await?;
         access_explanation::explain(&self.joined()?.node, request.get_ref())
             .await
             .map(Response::new)
     }
 
-    async fn set_encryption(
-        &self,
-        request: Request<pb::SetEncryptionRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn set_encryption(&self, request: Request<pb::SetEncryptionRequest>) -> Reply<pb::Done> {
         let pb::SetEncryptionRequest { required, accept_unencrypted } = request.into_inner();
         self.submit(ClusterCommand::SetEncryption { required, accept_unencrypted }, "the cluster")
             .await
     }
 
-    async fn put_keytab(
-        &self,
-        request: Request<pb::PutKeytabRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn put_keytab(&self, request: Request<pb::PutKeytabRequest>) -> Reply<pb::Done> {
         self.hand_over_keytab(request.get_ref()).await
     }
 
     async fn change_machine_password(
         &self,
         request: Request<pb::ChangeMachinePasswordRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
-        self.catch_up().await?;
-        let command = domain::password_change_command(&self.cluster()?.state(), request.get_ref())?;
+    ) -> Reply<pb::Done> {
+        let state = self.current_state().await?;
+        let command = domain::password_change_command(&state, request.get_ref())?;
         self.submit(command, domain::SUBJECT).await
     }
 
     async fn set_domain_rules(
         &self,
         request: Request<pb::SetDomainRulesRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    ) -> Reply<pb::Done> {
         self.catch_up().await?;
         let settings = domain::settings_with_rules(&self.joined()?.node, request.get_ref()).await?;
         self.set_domain(settings).await
     }
 
-    async fn leave_domain(
-        &self,
-        _: Request<pb::LeaveDomainRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
-        self.catch_up().await?;
-        domain::require_domain(&self.cluster()?.state())?;
+    async fn leave_domain(&self, _: Request<pb::LeaveDomainRequest>) -> Reply<pb::Done> {
+        let state = self.current_state().await?;
+        domain::require_domain(&state)?;
         self.submit(ClusterCommand::SetDomain { settings: None }, domain::SUBJECT).await
     }
 
-    async fn show_domain(
-        &self,
-        _: Request<pb::ShowDomainRequest>,
-    ) -> Result<Response<pb::DomainStatus>, Status> {
+    async fn show_domain(&self, _: Request<pb::ShowDomainRequest>) -> Reply<pb::DomainStatus> {
         self.catch_up().await?;
         Ok(Response::new(domain::status(&self.joined()?.node).await))
     }
 
-    async fn add_address(
-        &self,
-        request: Request<pb::AddressRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn add_address(&self, request: Request<pb::AddressRequest>) -> Reply<pb::Done> {
         let pb::AddressRequest { address, force, volume } = request.get_ref();
-        self.catch_up().await?;
-        let state = self.cluster()?.state();
+        let state = self.current_state().await?;
         let volume = moving_volumes::volume_for_address(&state, *volume)?;
         let command = addresses::add_command(&state, address, volume)?;
         if !force {
@@ -426,46 +371,31 @@ impl Admin for AdminService {
         self.submit(command, &format!("address {address}")).await
     }
 
-    async fn remove_address(
-        &self,
-        request: Request<pb::AddressRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn remove_address(&self, request: Request<pb::AddressRequest>) -> Reply<pb::Done> {
         let address = &request.get_ref().address;
-        self.catch_up().await?;
-        let command = addresses::remove_command(&self.cluster()?.state(), address)?;
+        let state = self.current_state().await?;
+        let command = addresses::remove_command(&state, address)?;
         self.submit(command, &format!("address {address}")).await
     }
 
-    async fn move_address(
-        &self,
-        request: Request<pb::MoveAddressRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn move_address(&self, request: Request<pb::MoveAddressRequest>) -> Reply<pb::Done> {
         let pb::MoveAddressRequest { address, node } = request.get_ref();
-        self.catch_up().await?;
-        let command = addresses::move_command(&self.cluster()?.state(), address, *node)?;
+        let state = self.current_state().await?;
+        let command = addresses::move_command(&state, address, *node)?;
         self.submit(command, &format!("address {address}")).await
     }
 
-    async fn spread_addresses(
-        &self,
-        _: Request<pb::SpreadAddressesRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn spread_addresses(&self, _: Request<pb::SpreadAddressesRequest>) -> Reply<pb::Done> {
         self.submit(ClusterCommand::SpreadAddresses, "the cluster").await
     }
 
-    async fn list_addresses(
-        &self,
-        _: Request<pb::ListAddressesRequest>,
-    ) -> Result<Response<pb::AddressList>, Status> {
+    async fn list_addresses(&self, _: Request<pb::ListAddressesRequest>) -> Reply<pb::AddressList> {
         let view = self.read_state().await?;
         let addresses = addresses::list(&view.state);
         Ok(Response::new(pb::AddressList { addresses, as_of_micros: view.stale_since_micros() }))
     }
 
-    async fn list_files(
-        &self,
-        request: Request<pb::ListFilesRequest>,
-    ) -> Result<Response<pb::FileList>, Status> {
+    async fn list_files(&self, request: Request<pb::ListFilesRequest>) -> Reply<pb::FileList> {
         let mut view = self.read_state().await?;
         if let (Some(JoinedNode { node, cluster, .. }), None) =
             (self.joined.get(), view.stale_since)
@@ -484,7 +414,7 @@ impl Admin for AdminService {
     async fn explain_file(
         &self,
         request: Request<pb::ExplainFileRequest>,
-    ) -> Result<Response<pb::ExplainFileReply>, Status> {
+    ) -> Reply<pb::ExplainFileReply> {
         let mut view = self.read_state().await?;
         if let (Some(JoinedNode { node, cluster, .. }), None) =
             (self.joined.get(), view.stale_since)
@@ -500,19 +430,13 @@ impl Admin for AdminService {
         Ok(Response::new(pb::ExplainFileReply { files, as_of_micros }))
     }
 
-    async fn list_sessions(
-        &self,
-        _: Request<pb::ListSessionsRequest>,
-    ) -> Result<Response<pb::SessionList>, Status> {
+    async fn list_sessions(&self, _: Request<pb::ListSessionsRequest>) -> Reply<pb::SessionList> {
         let view = self.read_state().await?;
         let sessions = sessions::list(&view.state, &self.client_reports(&view).await);
         Ok(Response::new(pb::SessionList { sessions, as_of_micros: view.stale_since_micros() }))
     }
 
-    async fn close_session(
-        &self,
-        request: Request<pb::CloseSessionRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn close_session(&self, request: Request<pb::CloseSessionRequest>) -> Reply<pb::Done> {
         self.catch_up().await?;
         let id = request.get_ref().id;
         let action = AdminAction::on_session("close session", &self.cluster()?.state(), id);
@@ -520,10 +444,7 @@ impl Admin for AdminService {
         Ok(Response::new(pb::Done {}))
     }
 
-    async fn move_session(
-        &self,
-        request: Request<pb::MoveSessionRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn move_session(&self, request: Request<pb::MoveSessionRequest>) -> Reply<pb::Done> {
         self.catch_up().await?;
         let pb::MoveSessionRequest { id, to } = *request.get_ref();
         let action = AdminAction::on_session("move session", &self.cluster()?.state(), id);
@@ -532,10 +453,7 @@ impl Admin for AdminService {
         Ok(Response::new(pb::Done {}))
     }
 
-    async fn close_file(
-        &self,
-        request: Request<pb::CloseFileRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn close_file(&self, request: Request<pb::CloseFileRequest>) -> Reply<pb::Done> {
         let node = &self.joined()?.node;
         let id = request.get_ref().id;
         let action = AdminAction::for_file_close(&node.cluster.state(), id);
@@ -546,7 +464,7 @@ impl Admin for AdminService {
     async fn fence_node(
         &self,
         request: Request<pb::FenceNodeRequest>,
-    ) -> Result<Response<pb::FenceNodeReply>, Status> {
+    ) -> Reply<pb::FenceNodeReply> {
         let cluster = &*self.cluster_for_removal()?;
         cluster.read_index().await.map_err(submit_error_status)?;
         let pb::FenceNodeRequest { node, force, confirmed, .. } = *request.get_ref();
@@ -572,7 +490,7 @@ impl Admin for AdminService {
     async fn drain_node(
         &self,
         request: Request<pb::DrainNodeRequest>,
-    ) -> Result<Response<pb::DrainNodeReply>, Status> {
+    ) -> Reply<pb::DrainNodeReply> {
         self.catch_up().await?;
         let drained = nodes::drain_and_warn(self.joined()?, request.get_ref()).await?;
         let pb::DrainNodeRequest { node, force, .. } = *request.get_ref();
@@ -583,7 +501,7 @@ impl Admin for AdminService {
     async fn resume_node(
         &self,
         request: Request<pb::ResumeNodeRequest>,
-    ) -> Result<Response<pb::ResumeNodeReply>, Status> {
+    ) -> Reply<pb::ResumeNodeReply> {
         let node = NodeId(request.get_ref().node);
         let action = AdminAction::on_node("resume node", node.0, &[]);
         self.audited(action, nodes::resume(self.cluster()?, node)).await.map(Response::new)
@@ -592,68 +510,56 @@ impl Admin for AdminService {
     async fn change_members(
         &self,
         request: Request<pb::ChangeMembersRequest>,
-    ) -> Result<Response<pb::ChangeMembersReply>, Status> {
+    ) -> Reply<pb::ChangeMembersReply> {
         let action = AdminAction::for_member_change(request.get_ref());
         let step = members::change(&*self.cluster_for_removal()?, request.into_inner()).await?;
         self.audit_once(action).await;
         Ok(Response::new(step))
     }
 
-    async fn adopt_volume(
-        &self,
-        request: Request<pb::AdoptVolumeRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn adopt_volume(&self, request: Request<pb::AdoptVolumeRequest>) -> Reply<pb::Done> {
         self.adopt(VolumeId(request.get_ref().volume)).await.map(Response::new)
     }
 
-    async fn list_volumes(
-        &self,
-        _: Request<pb::ListVolumesRequest>,
-    ) -> Result<Response<pb::VolumeList>, Status> {
-        self.catch_up().await?;
-        let volumes = moving_volumes::list_with_opens(&self.cluster()?.state());
+    async fn list_volumes(&self, _: Request<pb::ListVolumesRequest>) -> Reply<pb::VolumeList> {
+        let state = self.current_state().await?;
+        let volumes = moving_volumes::list_with_opens(&state);
         Ok(Response::new(pb::VolumeList { volumes }))
     }
 
-    async fn change_volume(
-        &self,
-        request: Request<pb::ChangeVolumeRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn change_volume(&self, request: Request<pb::ChangeVolumeRequest>) -> Reply<pb::Done> {
         self.change_moving_volume(request.get_ref()).await
     }
 
     async fn export_settings(
         &self,
         _: Request<pb::ExportSettingsRequest>,
-    ) -> Result<Response<pb::ExportSettingsReply>, Status> {
+    ) -> Reply<pb::ExportSettingsReply> {
         self.export(true).await.map(Response::new)
     }
 
     async fn export_settings_without_secrets(
         &self,
         _: Request<pb::ExportSettingsRequest>,
-    ) -> Result<Response<pb::ExportSettingsReply>, Status> {
+    ) -> Reply<pb::ExportSettingsReply> {
         self.export(false).await.map(Response::new)
     }
 
     async fn apply_settings(
         &self,
         request: Request<pb::ApplySettingsRequest>,
-    ) -> Result<Response<pb::ImportSettingsReply>, Status> {
+    ) -> Reply<pb::ImportSettingsReply> {
         self.apply(request.into_inner()).await.map(Response::new)
     }
 
     async fn share_quota(
         &self,
         request: Request<pb::ShareAccessRequest>,
-    ) -> Result<Response<pb::ShareQuotaReply>, Status> {
+    ) -> Reply<pb::ShareQuotaReply> {
         self.quota_of(&request.get_ref().share).await.map(Response::new)
     }
 
-    async fn edit_acl(
-        &self,
-        request: Request<pb::EditAclRequest>,
-    ) -> Result<Response<pb::FileAcl>, Status> {
+    async fn edit_acl(&self, request: Request<pb::EditAclRequest>) -> Reply<pb::FileAcl> {
         self.catch_up().await?;
         let node = &self.joined()?.node;
         let pb::EditAclRequest { path, change } = request.into_inner();
@@ -668,7 +574,7 @@ impl Admin for AdminService {
     async fn propagate_acl(
         &self,
         request: Request<pb::PropagateAclRequest>,
-    ) -> Result<Response<pb::PropagateAclReply>, Status> {
+    ) -> Reply<pb::PropagateAclReply> {
         let action = AdminAction::new("propagate acl", request.get_ref().path.clone());
         self.audited(action, acl::propagate(&self.joined()?.node, request.get_ref()))
             .await
@@ -678,17 +584,14 @@ impl Admin for AdminService {
     async fn add_console_token(
         &self,
         request: Request<pb::ConsoleToken>,
-    ) -> Result<Response<pb::ConsoleSecret>, Status> {
+    ) -> Reply<pb::ConsoleSecret> {
         let (token, secret) = console::tokens::generate(request.into_inner())?;
         let subject = format!("token \"{}\"", token.name);
         self.submit(ClusterCommand::AddConsoleToken { token }, &subject).await?;
         Ok(Response::new(pb::ConsoleSecret { secret }))
     }
 
-    async fn remove_console_token(
-        &self,
-        request: Request<pb::ConsoleToken>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn remove_console_token(&self, request: Request<pb::ConsoleToken>) -> Reply<pb::Done> {
         let name = request.into_inner().name;
         let subject = format!("token \"{name}\"");
         self.submit(ClusterCommand::RemoveConsoleToken { name }, &subject).await
@@ -697,15 +600,15 @@ impl Admin for AdminService {
     async fn list_console_tokens(
         &self,
         _: Request<pb::ListConsoleTokensRequest>,
-    ) -> Result<Response<pb::ConsoleTokenList>, Status> {
-        self.catch_up().await?;
-        Ok(Response::new(console::tokens::list(&self.cluster()?.state())))
+    ) -> Reply<pb::ConsoleTokenList> {
+        let state = self.current_state().await?;
+        Ok(Response::new(console::tokens::list(&state)))
     }
 
     async fn change_privileges(
         &self,
         request: Request<pb::ChangePrivilegesRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    ) -> Reply<pb::Done> {
         self.catch_up().await?;
         for command in privileges::commands(&self.joined()?.node, request.get_ref()).await? {
             self.submit(command, "an account with privileges").await?;
@@ -716,7 +619,7 @@ impl Admin for AdminService {
     async fn list_privileges(
         &self,
         _: Request<pb::ListPrivilegesRequest>,
-    ) -> Result<Response<pb::PrivilegeList>, Status> {
+    ) -> Reply<pb::PrivilegeList> {
         self.catch_up().await?;
         privileges::list(&self.joined()?.node).await.map(Response::new)
     }
@@ -724,14 +627,14 @@ impl Admin for AdminService {
     async fn change_snapshots(
         &self,
         request: Request<pb::ChangeSnapshotsRequest>,
-    ) -> Result<Response<pb::ChangeSnapshotsReply>, Status> {
+    ) -> Reply<pb::ChangeSnapshotsReply> {
         self.carry_out_snapshot_change(request.into_inner()).await.map(Response::new)
     }
 
     async fn list_snapshots(
         &self,
         _: Request<pb::ListSnapshotsRequest>,
-    ) -> Result<Response<pb::SnapshotList>, Status> {
+    ) -> Reply<pb::SnapshotList> {
         self.catch_up().await?;
         Ok(Response::new(snapshots::list(&self.joined()?.node)))
     }
@@ -739,22 +642,19 @@ impl Admin for AdminService {
     async fn import_settings(
         &self,
         request: Request<pb::ImportSettingsRequest>,
-    ) -> Result<Response<pb::ImportSettingsReply>, Status> {
+    ) -> Reply<pb::ImportSettingsReply> {
         self.import(request.into_inner()).await.map(Response::new)
     }
 
     async fn list_fault_targets(
         &self,
         _: Request<pb::ListFaultTargetsRequest>,
-    ) -> Result<Response<pb::FaultTargets>, Status> {
+    ) -> Reply<pb::FaultTargets> {
         self.catch_up().await?;
         Ok(Response::new(faults::list_targets(self.cluster()?, self.storage.paths()).await))
     }
 
-    async fn begin_fault(
-        &self,
-        request: Request<pb::BeginFaultRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    async fn begin_fault(&self, request: Request<pb::BeginFaultRequest>) -> Reply<pb::Done> {
         // Recorded first, because the fault may kill this node.
         let action = AdminAction::on_node("begin fault", request.get_ref().node, &[]);
         let fault = request.get_ref().fault().as_str_name().to_lowercase();
@@ -766,21 +666,18 @@ impl Admin for AdminService {
     async fn start_canary(
         &self,
         request: Request<pb::StartCanaryRequest>,
-    ) -> Result<Response<pb::DrillStepReply>, Status> {
+    ) -> Reply<pb::DrillStepReply> {
         Ok(Response::new(drill::start_canary(self.joined()?, request.into_inner()).await))
     }
 
     async fn test_client_port(
         &self,
         request: Request<pb::TestClientPortRequest>,
-    ) -> Result<Response<pb::DrillStepReply>, Status> {
+    ) -> Reply<pb::DrillStepReply> {
         Ok(Response::new(drill::test_client_port(self.joined()?, request.into_inner()).await))
     }
 
-    async fn examine_peers(
-        &self,
-        _: Request<pb::ExaminePeersRequest>,
-    ) -> Result<Response<pb::Findings>, Status> {
+    async fn examine_peers(&self, _: Request<pb::ExaminePeersRequest>) -> Reply<pb::Findings> {
         let JoinedNode { node, path_limits, .. } = self.joined()?;
         Ok(Response::new(doctor::examine_peers(node, path_limits).await))
     }
@@ -788,7 +685,7 @@ impl Admin for AdminService {
     async fn show_examination(
         &self,
         request: Request<pb::ExamineVolumeRequest>,
-    ) -> Result<Response<pb::ExaminationProgress>, Status> {
+    ) -> Reply<pb::ExaminationProgress> {
         let activity =
             self.joined()?.node.coherence_status.activity(VolumeId(request.get_ref().volume));
         Ok(Response::new(pb::ExaminationProgress { activity: activity.unwrap_or_default() }))
@@ -797,7 +694,7 @@ impl Admin for AdminService {
     async fn examine_volume(
         &self,
         request: Request<pb::ExamineVolumeRequest>,
-    ) -> Result<Response<pb::Findings>, Status> {
+    ) -> Reply<pb::Findings> {
         let volume = VolumeId(request.get_ref().volume);
         let node = &self.joined()?.node;
         let action = AdminAction::new("examine volume", volume.0.to_string());

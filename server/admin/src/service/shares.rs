@@ -4,9 +4,10 @@ use holdfast_cluster::command::{ClusterCommand, ShareSettings};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::VolumePath;
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::AdminService;
+use super::Reply;
 use super::share_settings::share_from_proto;
 use crate::names::{check_share_name, check_stored_share_name};
 use crate::refusals::refusal_status;
@@ -54,7 +55,7 @@ impl AdminService {
     pub(super) async fn add_or_change_share(
         &self,
         request: pb::PutShareRequest,
-    ) -> Result<Response<pb::Done>, Status> {
+    ) -> Reply<pb::Done> {
         let share = request.share.ok_or_else(|| Status::invalid_argument("no share is named"))?;
         // A request without a policy must not lift the restrictions of the present one.
         let keeps_policy = share.policy.is_none();

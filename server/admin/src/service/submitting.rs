@@ -4,6 +4,7 @@ use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use tonic::{Response, Status};
 
+use super::Reply;
 use super::{AdminService, JoinedNode};
 use crate::audit::AdminAction;
 use crate::refusals::{refusal_status, submit_error_status};
@@ -11,11 +12,7 @@ use crate::{exceeded_limits, pb, size_limit};
 
 impl AdminService {
     /// Submits a command and converts its outcome. `subject` is a phrase such as "user Jane".
-    pub(super) async fn submit(
-        &self,
-        command: ClusterCommand,
-        subject: &str,
-    ) -> Result<Response<pb::Done>, Status> {
+    pub(super) async fn submit(&self, command: ClusterCommand, subject: &str) -> Reply<pb::Done> {
         self.submit_with(command, |refusal| refusal_status(refusal, subject)).await
     }
 
@@ -24,7 +21,7 @@ impl AdminService {
         &self,
         command: ClusterCommand,
         explain_refusal: impl FnOnce(CommandRefusal) -> Status + Send,
-    ) -> Result<Response<pb::Done>, Status> {
+    ) -> Reply<pb::Done> {
         let JoinedNode { cluster, node, .. } = self.joined()?;
         let action = AdminAction::for_command(node, &command);
         let submitted = async {

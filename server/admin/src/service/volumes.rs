@@ -1,9 +1,10 @@
 //! Requests that change which storage, or which node, a volume is served from.
 
 use holdfast_proto::types::VolumeId;
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::AdminService;
+use super::Reply;
 use crate::audit::AdminAction;
 use crate::{moving_volumes, pb};
 
@@ -38,9 +39,9 @@ impl AdminService {
     pub(super) async fn change_moving_volume(
         &self,
         request: &pb::ChangeVolumeRequest,
-    ) -> Result<Response<pb::Done>, Status> {
-        self.catch_up().await?;
-        let command = moving_volumes::change_command(&self.cluster()?.state(), request)?;
+    ) -> Reply<pb::Done> {
+        let state = self.current_state().await?;
+        let command = moving_volumes::change_command(&state, request)?;
         let explain = |refusal| moving_volumes::change_refusal_status(refusal, request.volume);
         self.submit_with(command, explain).await
     }
