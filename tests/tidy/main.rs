@@ -1,6 +1,8 @@
 //! The rules of the repository as tests: forbidden words and imports, the `//!` line and the length of each
 //! file, paths that documents name, the places of planted bugs.
 
+mod imports;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -64,13 +66,16 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_auth",
     "holdfast_host",
     "holdfast_device",
+    "holdfast_allocator",
+    "holdfast_cephfs",
+    "holdfast_gssapi",
     "holdfast_vfs",
     "holdfast_system",
     "holdfast_cluster",
     "holdfast_machine",
 ];
 const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(9).0;
-const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(19).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(PRODUCT_CRATES.len() - 2).0;
 
 /// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
 /// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates
