@@ -35,8 +35,10 @@ impl StateTransition<'_> {
     pub(crate) fn legacy_dequeue_other_names(&mut self, key: FileKey) {
         let file = self.file_mut(key);
         if file.delete_pending {
-            for (_, location) in file.queued_deletions.to_vec() {
-                self.dequeue_deletion(key, &NameKey::of(&location));
+            let names: Vec<NameKey> =
+                file.queued_deletions.iter().map(|(_, location)| NameKey::of(location)).collect();
+            for name in &names {
+                self.dequeue_deletion(key, name);
             }
         }
     }
