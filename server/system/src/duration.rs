@@ -31,7 +31,6 @@ fn nanos_per_unit(unit: &str) -> Option<u128> {
         "s" => NANOS_PER_SECOND,
         "m" | "min" => 60 * NANOS_PER_SECOND,
         "h" => 3_600 * NANOS_PER_SECOND,
-        "d" => 86_400 * NANOS_PER_SECOND,
         _ => return None,
     })
 }
@@ -56,10 +55,15 @@ pub fn parse_duration_or_seconds(text: &str) -> Option<Duration> {
 #[error("{0:?} is no interval: write whole seconds or more, such as 15m, 1h or 7d")]
 pub struct InvalidInterval(String);
 
-/// Parses the interval of a schedule, and returns its seconds.
+/// Parses the interval of a schedule, which may also be whole days, and returns its seconds.
 pub fn parse_interval(text: &str) -> Result<u64, InvalidInterval> {
-    let interval = parse_duration(text).filter(|time| !time.is_zero() && time.subsec_nanos() == 0);
-    interval.map(|time| time.as_secs()).ok_or_else(|| InvalidInterval(text.to_owned()))
+    let seconds = match text.trim().strip_suffix('d') {
+        Some(days) => days.parse::<u32>().ok().map(|days| u64::from(days) * 86_400),
+        None => {
+            parse_duration(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs())
+        }
+    };
+    seconds.filter(|seconds| *seconds > 0).ok_or_else(|| InvalidInterval(text.to_owned()))
 }
 
 /// The inverse of [`parse_interval`].
