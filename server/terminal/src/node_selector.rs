@@ -15,8 +15,6 @@ use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::VolumeId;
 use holdfast_system::duration::format_age;
 
-use super::CommandResult;
-
 /// Environment variable with the path of the configuration file, if no argument names it.
 const CONFIG_VARIABLE: &str = "HOLDFAST_CONFIG";
 /// The configuration file to use if neither an argument nor the environment names one.
@@ -169,7 +167,7 @@ fn stale_reply_warning(as_of: Duration, now: Duration) -> String {
 }
 
 /// Prints the result of a command that has succeeded.
-pub fn print_success(message: impl std::fmt::Display) -> CommandResult {
+pub fn print_success(message: impl std::fmt::Display) -> anyhow::Result<()> {
     println!("{message}");
     Ok(())
 }
