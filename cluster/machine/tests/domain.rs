@@ -8,7 +8,7 @@ use holdfast_machine::command::{
 };
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
-use holdfast_machine::version::{NEWEST, RELEASE_0_2};
+use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::{Guid, NodeId, SessionId, Sid};
 
 use common::{apply_as, bootstrap, incarnation_of, join_command, through_snapshot};
@@ -122,18 +122,16 @@ fn finish(previous: u8, next: u8) -> Command {
 }
 
 #[test]
-fn password_changes_wait_for_their_version_and_spare_an_account_of_winbind() {
-    let shared = DomainSettings { ntlm: NtlmRule::AllUsers, ..settings() };
-    for (version, settings) in [(RELEASE_0_2, settings()), (NEWEST, shared)] {
-        let mut cluster = TestCluster::new(version);
-        assert_eq!(cluster.apply(set(settings.clone())), Outcome::Done);
-        for command in [
-            update(MachineAccountUpdate::RequestChange),
-            begin(settings.keytab.clone(), 1),
-            set(DomainSettings { password_days: 30, ..settings }),
-        ] {
-            assert!(matches!(cluster.apply(command), Outcome::Refused(_)));
-        }
+fn password_changes_spare_an_account_of_winbind() {
+    let settings = DomainSettings { ntlm: NtlmRule::AllUsers, ..settings() };
+    let mut cluster = TestCluster::new(NEWEST);
+    assert_eq!(cluster.apply(set(settings.clone())), Outcome::Done);
+    for command in [
+        update(MachineAccountUpdate::RequestChange),
+        begin(settings.keytab.clone(), 1),
+        set(DomainSettings { password_days: 30, ..settings }),
+    ] {
+        assert!(matches!(cluster.apply(command), Outcome::Refused(_)));
     }
 }
 

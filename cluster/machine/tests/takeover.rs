@@ -102,7 +102,7 @@ fn a_restart_renews_the_timeouts_of_disconnected_opens_without_touching_them() {
 
         let session = cluster.log_on(2, 1, client(1));
         let candidates = cluster.state.takeover_candidates(&reconnect(&grant, session));
-        assert_eq!(candidates.len(), usize::from(version >= 22));
+        assert_eq!(candidates.len(), 1);
         cluster.advance_seconds(59);
         assert!(binding(&cluster).is_some());
         cluster.advance_seconds(1);
