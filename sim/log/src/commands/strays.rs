@@ -89,10 +89,13 @@ fn end_create_with_another_file(source: &mut CommandSource<'_>) -> Option<Comman
     else {
         return None;
     };
-    Some(match source.percent(70) {
-        true => Command::GrantCreate { intent, file: file_like(source, file)?, action, location },
-        false => Command::EndCreate { intent, file },
-    })
+    if !source.percent(70) {
+        return Some(Command::EndCreate { intent, file });
+    }
+    let file = file_like(source, file)?;
+    // The node that overwrites a file has it open, so the storage gives its id to no new file.
+    let is_held = source.view.file(file)?.is_being_overwritten();
+    (!is_held).then_some(Command::GrantCreate { intent, file, action, location })
 }
 
 fn reconnect_of_another_client(source: &mut CommandSource<'_>) -> Option<Command> {
