@@ -84,6 +84,8 @@ pub async fn set_up(world: &Arc<SimWorld>) {
             if let Some(raft_node) = raft_node {
                 match raft_node.submit(command.clone()).await {
                     Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => break,
+                    // An arbiter runs before the founders have activated their version.
+                    Ok(Outcome::Refused(CommandRefusal::OldVersion)) => {}
                     Ok(other) => panic!("shares and user are refused: {other:?}"),
                     Err(_) => {}
                 }
