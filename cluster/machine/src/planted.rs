@@ -3,7 +3,7 @@
 //! This file only names the bugs. Their code is in `sim/overlay/bugs`, from where it goes into a copy of the workspace. With the
 //! cargo feature `planted`, that copy chooses its bugs at run time, for the whole process: the simulator runs one process per seed.
 //!
-//! Invariant: no bug is planted unless [`plant`] was called.
+//! Invariant: no bug is planted unless `plant` was called.
 
 macro_rules! planted_bugs {
     ($($(#[$description:meta])+ $variant:ident = $name:literal,)*) => {

@@ -1,6 +1,6 @@
 //! Converts metadata that Samba has stored for Macs into the streams in which Macs look for it.
 //!
-//! [`apple_double`] describes where Samba stores the metadata. A stream that exists already is not
+//! `apple_double` describes where Samba stores the metadata. A stream that exists already is not
 //! changed. A file `._name` is removed after all of its content has been converted.
 
 use std::ops::Range;

@@ -2,7 +2,7 @@
 //!
 //! A kind is named by the first word of a value's `Debug` text: the variant of a command, a request between nodes, a
 //! storage operation or a gap. Its number is a hash of that name. Plan files and recorded seeds depend on the
-//! numbers, so a variant that is renamed needs an entry in [`HASHED_NAMES`].
+//! numbers, so a variant that is renamed needs an entry in `HASHED_NAMES`.
 
 use super::SINGLE_KIND_MODULUS;
 use crate::recorder::hash_of_bytes;

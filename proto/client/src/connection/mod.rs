@@ -59,7 +59,7 @@ pub trait ConnectionMonitor: Send + Sync {
 pub enum CloseMode {
     /// The socket is closed immediately.
     Normal,
-    /// Simulates a lost network path: the socket stays open for [`SILENT_CLOSE_DURATION`].
+    /// Simulates a lost network path: the socket stays open for `SILENT_CLOSE_DURATION`.
     Silent,
 }
 

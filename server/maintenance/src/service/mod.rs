@@ -37,7 +37,7 @@ pub enum MaintenanceCommand {
     /// Send notifications, and run the scheduled scrubs and backups
     #[command(long_about = SERVE_HELP)]
     Serve(MaintenanceArguments),
-    /// Send a test message from this host, in each way that [maintenance] names
+    /// Send a test message from this host, in each way that `[maintenance]` names
     TestNotification(MaintenanceArguments),
 }
 

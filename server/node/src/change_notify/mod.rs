@@ -3,13 +3,13 @@
 //!
 //! Changes come from the log. Entries that change names report that themselves. Everything else is
 //! reported by the entry that ends the open through which it was changed, and before that by
-//! [`open_files`]. Changes without an entry of their own are forwarded to the leader if a tree
+//! `open_files`. Changes without an entry of their own are forwarded to the leader if a tree
 //! around them is watched. So a watch reports changes made through any node, in one order.
 //!
 //! Changes can be unknown: more than is kept, a snapshot in place of entries, changes of a lost
 //! node. The client then has to list the directory anew.
 //!
-//! Changes that programs make on the host are not in the log: see [`host_changes`].
+//! Changes that programs make on the host are not in the log: see `host_changes`.
 
 mod earlier_steps;
 mod events;

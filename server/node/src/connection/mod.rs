@@ -513,7 +513,7 @@ impl Connection {
         self.sessions.lock().values().map(|channel| channel.session.clone()).collect()
     }
 
-    /// Names of the users who are logged on, for logs: at most [`USERS_NAMED_MAX`].
+    /// Names of the users who are logged on, for logs: at most `USERS_NAMED_MAX`.
     pub fn users(&self) -> String {
         let sessions = self.sessions.lock();
         let names: BTreeSet<&str> = sessions.values().map(|c| c.session.user.as_str()).collect();

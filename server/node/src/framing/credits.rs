@@ -36,7 +36,7 @@ impl MessageWindow {
         MessageWindow { lowest_unused: 0, used, available: 1, expects_skipped_ids: false }
     }
 
-    /// For a client that never uses an id that it has skipped, and would get no credits any more after [`SPAN_MAX`] further ids.
+    /// For a client that never uses an id that it has skipped, and would get no credits any more after `SPAN_MAX` further ids.
     pub fn expect_skipped_ids(&mut self) {
         self.expects_skipped_ids = true;
     }

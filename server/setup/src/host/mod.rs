@@ -1,6 +1,6 @@
 //! `holdfast setup` and `holdfast join`: from an installed package to a running node.
 //!
-//! Both first save what they will do in a [`SetupRecord`]. Every later step can be repeated, so an interrupted command continues
+//! Both first save what they will do in a `SetupRecord`. Every later step can be repeated, so an interrupted command continues
 //! with the same cluster instead of creating a second one.
 
 mod choices;

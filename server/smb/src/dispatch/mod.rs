@@ -1,7 +1,7 @@
 //! From a decoded request to its handler and back: what each opcode needs, what a handler is
 //! given, and how it responds.
 //!
-//! A new handler is a file in `handlers/` and a line in [`table`].
+//! A new handler is a file in `handlers/` and a line in `table`.
 
 mod admit;
 mod admitted_request;

@@ -136,7 +136,7 @@ impl VolumeIdFile {
         Ok(true)
     }
 
-    /// Assigns the volume at `root` to a cluster, whatever its id file contains. The [`FileIdScheme`] does not change.
+    /// Assigns the volume at `root` to a cluster, whatever its id file contains. The `FileIdScheme` does not change.
     /// Orphans that clients of another cluster had open are removed.
     ///
     /// # Errors
