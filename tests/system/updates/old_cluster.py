@@ -3,16 +3,17 @@
 import functools
 import os
 import signal
+from collections.abc import Callable
 from pathlib import Path
 
-from holdclient import STATUS_SHARING_VIOLATION, refused
+from holdclient import STATUS_SHARING_VIOLATION, Client, refused, status_of
 
 from ..cluster import Cluster
 from ..conftest import REPOSITORY
 from ..processes import run
 from ..share_clients import SHARE, USER, VOLATILE
 from ..waiting import until
-from ..writer import Writer
+from ..writer import CLIENT_ERRORS, Writer
 
 COMMITS = {"0.1": "85730b2", "0.2": "85973d1f", "0.3": "ee82748e", "0.4": "7f5044a8", "0.5": "7b92eb78"}
 OLD_RELEASES = ("0.1", "0.2", "0.3", "0.4")
@@ -28,6 +29,13 @@ def program_of(release: str) -> Path:
     return Path(run(REPOSITORY / "tests/build-release", COMMITS[release], env=environment).splitlines()[-1])
 
 
+def write_files(client: Client) -> None:
+    for name, content in FILES.items():
+        handle = client.open(name, **VOLATILE)
+        handle.write(0, content)
+        handle.close()
+
+
 class OldCluster:
     """Three nodes that serve with the program of `release`. A writer holds a persistent handle with a lock."""
 
@@ -41,12 +49,7 @@ class OldCluster:
             self.start(node, self.old)
         cluster.await_listening(*cluster.nodes)
         cluster.add_share()
-        client = cluster.client(1)
-        for name, content in FILES.items():
-            handle = client.open(name, **VOLATILE)
-            handle.write(0, content)
-            handle.close()
-        client.drop()
+        self.prepare(1, write_files)
         self.writer = Writer(cluster.client(1), *map(cluster.hosts.address, (1, 2)), share=0, lease=0)
         self.write()
         self.log_entries(1, SNAPSHOT_ENTRIES)
@@ -73,12 +76,30 @@ class OldCluster:
     def write(self) -> None:
         self.writer.complete(self.writer.work)
 
+    def prepare(self, node: int, requests: Callable[[Client], None]) -> None:
+        """Repeats the requests after a lost connection, because the nodes lose their quorum on a busy machine."""
+
+        def is_done() -> bool:
+            try:
+                client = self.cluster.client(node)
+                requests(client)
+            except CLIENT_ERRORS as error:
+                if status_of(error) is not None:
+                    raise
+                return False
+            client.drop()
+            return True
+
+        until(f"node {node} answers all requests", is_done)
+
     def log_entries(self, node: int, count: int) -> None:
         """A persistent open needs an entry, and so does its close."""
-        client = self.cluster.client(node)
-        for _ in range(count // 2):
-            client.open("entries.dat", lease=0).close()
-        client.drop()
+
+        def open_and_close(client: Client) -> None:
+            for _ in range(count // 2):
+                client.open("entries.dat", lease=0).close()
+
+        self.prepare(node, open_and_close)
 
     def volume_content(self) -> dict[Path, tuple[int, int]]:
         """Changes with every write, creation and removal."""
