@@ -2,8 +2,8 @@
 //! every replica must decide them alike.
 
 use holdfast_cluster::command::{
-    ClusterCommand, Command, DomainInfo, DomainSettings, Keytab, LockRange, LockSequence,
-    MachineAccountUpdate, MachinePassword,
+    AppInstance, ClusterCommand, Command, DomainInfo, DomainSettings, Keytab, LockRange,
+    LockSequence, MachineAccountUpdate, MachinePassword,
 };
 use holdfast_cluster::version;
 use holdfast_proto::types::{CreateAction, FileKey, LeaseState, NodeId};
@@ -14,6 +14,7 @@ use crate::samples;
 
 const STRAY_KINDS: &[(usize, DrawFn)] = &[
     (12, open_with_used_keys),
+    (12, open_by_one_application),
     (8, open_of_another_file),
     (4, rename_over_another_file),
     (3, end_create_with_another_file),
@@ -55,6 +56,16 @@ fn open_with_used_keys(source: &mut CommandSource<'_>) -> Option<Command> {
             lease.key = samples::guid(source.random.u128(1..5));
             lease.parent_key = source.percent(30).then(|| samples::guid(source.random.u128(1..5)));
         }
+    }
+    Some(command)
+}
+
+/// Clients of all nodes name the same application instance, so that their opens displace each other.
+fn open_by_one_application(source: &mut CommandSource<'_>) -> Option<Command> {
+    let mut command = creates::open(source)?;
+    if let Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. } = &mut command {
+        terms.app_instance = Some(AppInstance { id: samples::guid(1), version: None });
+        terms.may_read = true;
     }
     Some(command)
 }

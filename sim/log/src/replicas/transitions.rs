@@ -128,8 +128,8 @@ fn check_fence(step: &LogTransition<'_>) -> Result<()> {
     if !before.is_current(*incarnation) {
         return Ok(());
     }
-    let unfenced =
-        unfenced_after(before, incarnation.node, proof, volumes).filter(|_| after != before);
+    let is_applied = after != before && !matches!(step.result.outcome, Outcome::Refused(_));
+    let unfenced = unfenced_after(before, incarnation.node, proof, volumes).filter(|_| is_applied);
     let is_served = |open: &Open| open.bound_to().is_some_and(|(server, _)| server == *incarnation);
     for (file, open) in before.opens().filter(|(_, open)| is_served(open)) {
         let is_proven = unfenced.as_ref().is_some_and(|volumes| !volumes.contains(&file.volume));
