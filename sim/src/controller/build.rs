@@ -30,6 +30,8 @@ pub fn build_worker() -> anyhow::Result<PathBuf> {
         // With debug assertions, openraft validates its whole state at each access, which takes a quarter of a
         // run.
         .args(["--config", "profile.dev.package.validit.debug-assertions=false"])
+        // This crate is compiled last and alone, so a single unit would leave the other cores idle.
+        .args(["--config", "profile.dev.package.holdfast-sim.codegen-units=16"])
         .env("RUSTFLAGS", "--cfg madsim")
         // Optimisation shortens a run by a quarter and takes a few seconds more to build.
         .env("CARGO_PROFILE_DEV_OPT_LEVEL", "2")
@@ -39,7 +41,7 @@ pub fn build_worker() -> anyhow::Result<PathBuf> {
     if !worker_path.exists() {
         eprintln!(
             "building the simulated worker: the same program for a simulated world. This takes \
-             about five minutes on two cores, once; later only what has changed is built."
+             about eight minutes on two cores, once; later only what has changed is built."
         );
     }
     let status = command.status().map_err(|error| anyhow!("cannot start cargo: {error}"))?;
