@@ -165,7 +165,7 @@ impl PlanBuilder<'_> {
         }
         let is_plain = |share: &ShareRecord| share.access.is_empty() && share.audit == 0;
         let replace = existing.is_some();
-        // Older versions of the state machine lack `ImportShare`, so plain shares use `PutShare`.
+        // The audit log records a share without rights as added or changed, not as imported.
         let command = match is_plain(&requested) && existing.is_none_or(is_plain) {
             true => ClusterCommand::PutShare { settings: requested.settings, replace },
             false => ClusterCommand::ImportShare {
