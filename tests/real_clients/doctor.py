@@ -117,7 +117,7 @@ def a_node_with_another_tree(cluster):
     told = "failed an examination" in refused.stderr
     must(refused.returncode == 1 and told, "no share is added", refused)
     cluster.wait_all()
-    must("failed `holdfast doctor`" in cluster.status(3), "every node says so", cluster.status(3))
+    must("VOLUME    1 is not continuously available" in cluster.status(3), "every node says so", cluster.status(3))
 
     move_volume(cluster, 2, before.split('"')[1])
     status, checks, _ = whole(settings(cluster, 1))
