@@ -11,6 +11,7 @@
 
 pub mod checkers;
 pub mod diagnosis;
+pub mod enumerated;
 pub mod event;
 pub mod plan;
 pub mod random_stream;

@@ -1,11 +1,11 @@
 //! Plans that play one of the enumerated failure cases.
 
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_model::history::{FailureCase, PairSetup};
 
 use super::options::DelegatedTrees;
 use super::rules::DELEGATION_BACKOFF;
 use super::{Plan, PlanOptions};
+use crate::enumerated::{FailureCase, PairSetup};
 
 /// A prime above the number of cases, by which consecutive seeds are spread over all of them.
 const STRIDE: u64 = 1_009;

@@ -160,7 +160,7 @@ pub struct ClientWorkload {
     pub response_timeout: Duration,
 }
 
-/// The plan of a run. [`file`] writes and reads it.
+/// The plan of a run. [`mod@file`] writes and reads it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_model::history::{PairSetup, RequestPair};
 
 use super::{Plan, PlanOptions};
+use crate::enumerated::{PairSetup, RequestPair};
 
 /// Any so many seeds in a row play every pair in every setup once. It is the size of a sweep by default.
 const SEEDS_OF_ENUMERATION: u64 = 500;

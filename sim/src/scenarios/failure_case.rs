@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use holdfast_model::campaign::HistoryCampaign;
-use holdfast_model::history::{FailureCase, History};
+use holdfast_model::history::History;
 use holdfast_model::player::{HistoryVerdict, UndecidedReason, WorkspaceError};
 
+use crate::enumerated::FailureCase;
 use crate::event::SimEvent;
 use crate::world::step_failure::{self, DueFailure};
 use crate::world::{CrashKind, SimWorld};

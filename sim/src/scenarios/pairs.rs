@@ -1,10 +1,11 @@
 //! Plays the pairs of a plan, each once for every step at which its first request can stall.
 
 use holdfast_model::campaign::HistoryCampaign;
-use holdfast_model::history::{History, RequestPair};
+use holdfast_model::history::History;
 use holdfast_model::player::{HistoryVerdict, SessionPool, UndecidedReason, WorkspaceError};
 
 use crate::clients::ClientContext;
+use crate::enumerated::RequestPair;
 use crate::event::SimEvent;
 use crate::world::step_stall;
 

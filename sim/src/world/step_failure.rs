@@ -5,10 +5,10 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use holdfast_model::history::FailureMark;
 use tokio::sync::mpsc;
 
 use super::step_stall::StallPoint;
+use crate::enumerated::FailureMark;
 use crate::event::SimTime;
 
 /// The step waits for its failure, which another task brings about.

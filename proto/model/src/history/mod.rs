@@ -6,10 +6,8 @@
 mod clients;
 mod compound;
 mod dialogue;
-mod failure_cases;
 mod features;
 mod generator;
-mod pairs;
 mod parser;
 
 use std::collections::BTreeSet;
@@ -19,10 +17,8 @@ use crate::operation::{HandleOperation, HistoryClientId, HistoryHandleId, OpenPa
 use crate::path::ModelPath;
 pub use clients::{ClientTracker, HandleState};
 pub use compound::CompoundCommand;
-pub use failure_cases::{FailureCase, FailureMark};
 pub use features::{ServerFeature, ServerFeatures};
 pub use generator::{GenerationMode, RACE_HEAD_START, ServerTopology, generate};
-pub use pairs::{PairSetup, RequestPair};
 pub use parser::HistorySyntaxError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

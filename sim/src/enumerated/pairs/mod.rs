@@ -121,9 +121,10 @@ impl fmt::Display for RequestPair {
 mod tests {
     use std::collections::BTreeSet;
 
+    use holdfast_model::history::{ClientCommand, HistoryStep};
+    use holdfast_model::operation::HandleOperation;
+
     use super::*;
-    use crate::history::{ClientCommand, HistoryStep};
-    use crate::operation::HandleOperation;
 
     /// A new operation does not compile here until it has the next number. The test then demands a kind for it.
     fn number_of(operation: &HandleOperation) -> Option<usize> {

@@ -5,7 +5,9 @@
 
 use std::fmt;
 
-use super::{History, PairSetup};
+use holdfast_model::history::History;
+
+use super::PairSetup;
 
 /// The name of a sequence, and its steps. `{}` stands for the durability of an open.
 const SEQUENCES: &[(&str, &[&str])] = &[
@@ -256,8 +258,9 @@ impl fmt::Display for FailureCase {
 mod tests {
     use std::collections::BTreeSet;
 
+    use holdfast_model::history::{HistoryStep, StepPacing};
+
     use super::*;
-    use crate::history::{HistoryStep, StepPacing};
 
     #[test]
     fn each_case_has_a_name_of_its_own_and_overlaps_only_at_its_marks() {

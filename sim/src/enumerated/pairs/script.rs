@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use holdfast_model::history::{History, RACE_HEAD_START};
+
 use super::kinds::Observation;
 use super::{PairSetup, Placement, RequestPair};
-use crate::history::{History, RACE_HEAD_START};
 
 /// The time for each request that overtakes the first one. Waiting for its response would end the race if it waits for that one.
 const OVERTAKE_PAUSE: Duration = Duration::from_millis(35);
