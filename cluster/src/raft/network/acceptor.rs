@@ -182,6 +182,10 @@ impl IncomingStream {
         }
         if let Err(error) = self.identities.check(peer, &hello.folder, hello.log.as_ref()).await {
             let reason = error.to_string();
+            if !error.is_permanent() {
+                tracing::warn!(from = peer, why = reason, "refused the connection of a node");
+                return self.replies.reply(0, FrameBody::Failed(reason));
+            }
             tracing::warn!(
                 from = peer,
                 why = reason,

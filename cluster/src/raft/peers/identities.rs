@@ -54,6 +54,20 @@ pub enum PeerIdentityError {
     Store(u64, io::Error),
 }
 
+impl PeerIdentityError {
+    /// True if the error is evidence against the other node, which then stops serving. A failure of this node's own store is
+    /// none: that also occurs while this node shuts down.
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            PeerIdentityError::MissingDirectoryId(_)
+            | PeerIdentityError::Removed(_)
+            | PeerIdentityError::LostDirectory(_)
+            | PeerIdentityError::OutdatedDirectory(_) => true,
+            PeerIdentityError::Store(..) => false,
+        }
+    }
+}
+
 /// What this node knows about the other nodes' data directories.
 pub struct PeerIdentities {
     kv: Arc<dyn KeyValueStore>,
@@ -197,6 +211,16 @@ mod tests {
         let kv = Arc::new(DiskStore::open(disk.boot()).await.unwrap());
         let (replica, _effects) = LocalReplica::new(NodeId(1));
         PeerIdentities::new(kv, replica)
+    }
+
+    #[tokio::test]
+    async fn a_failure_of_the_own_store_is_no_verdict_on_another_node() {
+        let disk = SimDisk::new(1, SimLatency::NONE);
+        let identities = known(&disk).await;
+        identities.check(2, &[7; 16], None).await.unwrap();
+        assert!(identities.check(2, &[8; 16], None).await.unwrap_err().is_permanent());
+        disk.crash();
+        assert!(!identities.check(3, &[9; 16], None).await.unwrap_err().is_permanent());
     }
 
     #[tokio::test]
