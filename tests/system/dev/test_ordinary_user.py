@@ -23,8 +23,8 @@ def home(program):
         yield Path(directory)
 
 
-def start(home: Path, *command, privileges: tuple[str, ...] = ()) -> subprocess.Popen:
-    prefix = [*AS_NOBODY, *privileges] if os.geteuid() == 0 else []
+def start(home: Path, *command, privileges: tuple[str, ...] = (), as_root: tuple[str, ...] = ()) -> subprocess.Popen:
+    prefix = [*as_root, *AS_NOBODY, *privileges] if os.geteuid() == 0 else []
     environment = os.environ | {"HOME": str(home), "TMPDIR": str(home), "HOLDFAST_BIN": str(home / "holdfast")}
     return subprocess.Popen(
         [*prefix, *command], cwd=home, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
@@ -44,6 +44,9 @@ def test_the_pytest_example_runs_four_times_at_once(home):
 @pytest.mark.slow
 def test_chaos_mounts_without_root(home):
     write = ["dd", "if=/dev/zero", "of={mount}/data", "bs=64k", "count=4", "oflag=sync"]
-    run = start(home, home / "holdfast", "chaos", "--mount", "--rounds", "1", "--faults", "slow@write:2", "--", *write)
+    chaos = [home / "holdfast", "chaos", "--mount", "--rounds", "1", "--faults", "slow@write:2", "--", *write]
+    # udev opens this device to all users, but a machine without udev does not.
+    open_tun = 'mount -t tmpfs tmpfs /dev/net && mknod -m 666 /dev/net/tun c 10 200 && exec "$@"'
+    run = start(home, *chaos, as_root=("unshare", "--mount", "sh", "-c", open_tun, "sh"))
     output = run.communicate()[0]
     assert run.returncode == 0 and " survived (" in output, output
