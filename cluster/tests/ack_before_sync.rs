@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
-use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::planted;
 use holdfast_cluster::wal::{LogEntry, LogPosition, Wal, WalConfig, WalIdentity};
 
 const IDENTITY: WalIdentity = WalIdentity { cluster: [1; 16], node: 1 };
@@ -48,7 +48,7 @@ async fn power_cuts_find_an_acknowledgement_before_the_sync() {
     for seed in 0..200 {
         assert!(!loses_an_acknowledged_entry(seed).await, "seed {seed}, without the bug");
     }
-    planted::plant(PlantedBug::AckBeforeSync);
+    planted::plant("ack-before-sync");
     let mut found = 0;
     for seed in 0..200 {
         found += u32::from(loses_an_acknowledged_entry(seed).await);

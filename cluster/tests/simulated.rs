@@ -352,8 +352,7 @@ fn number(name: &str, default: u64) -> u64 {
 fn plant() {
     #[cfg(feature = "planted")]
     if let Ok(name) = std::env::var("PLANT") {
-        let bug = holdfast_cluster::planted::PlantedBug::from_name(&name).expect("a known bug");
-        holdfast_cluster::planted::plant(bug);
+        holdfast_cluster::planted::plant(&name);
     }
 }
 

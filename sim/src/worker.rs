@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 use holdfast_system::input::SizeLimit;
 use madsim::runtime::Runtime;
 use parking_lot::Mutex;
@@ -84,7 +84,7 @@ fn plan() -> anyhow::Result<Plan> {
 
 #[cfg(feature = "planted")]
 fn plant(bug: PlantedBug) -> bool {
-    holdfast_cluster::planted::plant(bug);
+    holdfast_cluster::planted::plant(bug.name());
     true
 }
 

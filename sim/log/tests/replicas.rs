@@ -18,8 +18,7 @@ fn cases() -> Range<u64> {
 fn check_cases(mut check: impl FnMut(u64) -> Result<usize, ContractViolation>) {
     #[cfg(feature = "planted")]
     if let Ok(name) = std::env::var("PLANT") {
-        use holdfast_cluster::planted::{self, PlantedBug};
-        planted::plant(PlantedBug::from_name(&name).expect("a bug that can be planted"));
+        holdfast_cluster::planted::plant(&name);
     }
     for case in cases() {
         if let Err(ContractViolation { error, transcript }) = check(case) {

@@ -9,12 +9,13 @@ use std::ops::Range;
 
 use serde::Deserialize;
 
+use crate::PlantedBug;
+
 /// One place where a planted bug changes a file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Edit {
-    /// The variant of `PlantedBug`.
-    pub bug: String,
+    pub bug: PlantedBug,
     /// A quotation that occurs once in the file. `«` and `»` enclose an expression, some statements, or nothing.
     code: String,
     /// What runs instead of the enclosed code while the bug is planted.
@@ -24,7 +25,7 @@ pub struct Edit {
 impl Edit {
     /// The bytes of the source that the marks enclose.
     fn locate(&self, source: &CompactSource) -> Result<Range<usize>, String> {
-        let bug = &self.bug;
+        let bug = format!("{:?}", self.bug);
         let code = CompactSource::new(&self.code).text;
         let parts =
             code.split_once('«').and_then(|(head, rest)| Some((head, rest.split_once('»')?)));
@@ -58,7 +59,7 @@ impl Edit {
         let (open, close) = if is_statement { ('{', '}') } else { ('(', ')') };
         let wrong = self.wrong.replace('\n', " ");
         (
-            format!(" {module}::switch!{open}{}, {{ {wrong} }}, {{ ", self.bug),
+            format!(" {module}::switch!{open}{:?}, {{ {wrong} }}, {{ ", self.bug.name()),
             format!(" }}{close} "),
         )
     }
@@ -125,12 +126,22 @@ pub fn apply(source: &str, edits: &[Edit], module: &str) -> Result<String, Vec<S
 mod tests {
     use super::*;
 
-    fn edit(bug: &str, code: &str, wrong: &str) -> Edit {
-        Edit { bug: bug.to_owned(), code: code.to_owned(), wrong: wrong.to_owned() }
+    const LETTERS: [&str; 4] = ["A", "B", "C", "D"];
+
+    /// The letters stand for the first bugs of the catalogue.
+    fn edit(letter: &str, code: &str, wrong: &str) -> Edit {
+        let bug = PlantedBug::ALL[LETTERS.iter().position(|known| *known == letter).unwrap()];
+        Edit { bug, code: code.to_owned(), wrong: wrong.to_owned() }
+    }
+
+    fn with_letters(text: &str) -> String {
+        LETTERS.iter().zip(PlantedBug::ALL).fold(text.to_owned(), |text, (letter, bug)| {
+            text.replace(&format!("{:?}", bug.name()), letter).replace(&format!("{bug:?}"), letter)
+        })
     }
 
     fn assert_edited(source: &str, edits: &[Edit], expected: &str) {
-        let edited = apply(source, edits, "p").unwrap();
+        let edited = with_letters(&apply(source, edits, "p").unwrap());
         assert_eq!(edited.replace(' ', ""), expected.replace(' ', ""));
     }
 
@@ -182,6 +193,7 @@ mod tests {
             "the `code` of C lacks « or »",
             "a comment in the `wrong` code of D belongs above its entry",
         ];
-        assert_eq!(apply("a + a + a", &edits, "p").unwrap_err(), problems);
+        let found = apply("a + a + a", &edits, "p").unwrap_err();
+        assert_eq!(found.iter().map(|problem| with_letters(problem)).collect::<Vec<_>>(), problems);
     }
 }

@@ -3,6 +3,7 @@
 //! The files in `sim/overlay/bugs` say where each planted bug goes, and what it does there. This crate writes a copy of the
 //! workspace that has all of them, each behind its switch, so that one build serves every bug. See `docs/design/simulation.md`.
 
+mod catalogue;
 mod copy;
 mod edit;
 
@@ -14,6 +15,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
+pub use self::catalogue::PlantedBug;
 use self::edit::Edit;
 
 const BUGS_DIRECTORY: &str = "sim/overlay/bugs";
@@ -37,9 +39,9 @@ impl Overlay {
         Ok(Overlay(edits_by_file))
     }
 
-    /// The variant of `PlantedBug` that each edit names.
-    pub fn bugs(&self) -> impl Iterator<Item = &str> {
-        self.0.values().flatten().map(|edit| edit.bug.as_str())
+    /// The bug of each edit.
+    pub fn bugs(&self) -> impl Iterator<Item = PlantedBug> {
+        self.0.values().flatten().map(|edit| edit.bug)
     }
 
     /// The text of each edited file, with its bugs.
@@ -79,6 +81,10 @@ impl Overlay {
 /// Brings the copy up to date, and returns a command that runs cargo on it. The copy shares the target directory with the
 /// workspace, and so the builds of its dependencies.
 pub fn cargo(subcommand: impl AsRef<OsStr>) -> anyhow::Result<Command> {
+    // Tests of the product plant this bug, but do not know the names.
+    if let Ok(name) = std::env::var("PLANT") {
+        ensure!(PlantedBug::from_name(&name).is_some(), "PLANT={name} names no planted bug");
+    }
     let target_dir = target_dir()?;
     let copy = target_dir.join("overlay");
     copy::update(workspace(), &copy, Overlay::read()?.edited_sources()?)?;

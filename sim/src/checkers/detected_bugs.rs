@@ -3,7 +3,7 @@
 //!
 //! If a bug violates several properties, the checker that runs first reports it.
 
-use holdfast_cluster::planted::PlantedBug as Bug;
+use holdfast_overlay::PlantedBug as Bug;
 
 /// Names of the checkers, and the bugs that each of them reports.
 pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[

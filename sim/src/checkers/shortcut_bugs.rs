@@ -1,7 +1,7 @@
 //! The planted bugs that switch off a condition of a shortcut. They have no recorded seed: the plans of their shortcut find
 //! them within the seeds of an ordinary sweep.
 
-use holdfast_cluster::planted::PlantedBug as Bug;
+use holdfast_overlay::PlantedBug as Bug;
 
 use crate::plan::Shortcut;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 use clap::{Args, Parser, Subcommand};
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 
 macro_rules! codes {
     () => {

@@ -1,7 +1,7 @@
 //! Makes the plans of a command from a seed, a file, or both.
 
 use anyhow::bail;
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 
 use super::arguments::{self, PlanSourceArgs, SinglePlanArgs};
 use crate::plan::Plan;

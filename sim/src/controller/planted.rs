@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{anyhow, bail};
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 use parking_lot::Mutex;
 
 use super::arguments::PlantedArgs;
@@ -192,8 +192,8 @@ mod tests {
 
     #[test]
     fn the_overlay_has_code_for_each_bug_and_for_no_other() {
-        let named = BTreeSet::from(PlantedBug::ALL.map(|bug| format!("{bug:?}")));
-        let with_code = Overlay::read().unwrap().bugs().map(str::to_owned).collect();
+        let named = BTreeSet::from(PlantedBug::ALL);
+        let with_code = Overlay::read().unwrap().bugs().collect();
         let unmatched = Vec::from_iter(named.symmetric_difference(&with_code));
         assert!(
             unmatched.is_empty(),

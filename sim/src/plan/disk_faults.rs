@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_cluster::disk::sim::{SYNCS_NAMES, SYNCS_NEW_FILE, SimRandom};
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 
 use super::drawing::draw_millis;
 use super::timing_faults::fault_after_reply;

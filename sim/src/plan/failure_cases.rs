@@ -1,6 +1,6 @@
 //! Plans that play one of the enumerated failure cases.
 
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 
 use super::options::DelegatedTrees;
 use super::rules::DELEGATION_BACKOFF;

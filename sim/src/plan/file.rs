@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 use holdfast_system::input::SizeLimit;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;

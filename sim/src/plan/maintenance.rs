@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 
 use super::drawing::draw_millis;
 use super::{Fault, GapFreeze, LONG_RUN, Plan, SimFencingMode, TargetNode};

@@ -32,8 +32,8 @@ use std::time::Duration;
 
 use holdfast_cluster::command::ClusterTimers;
 use holdfast_cluster::disk::sim::{SimLatency, SimRandom};
-use holdfast_cluster::planted::PlantedBug;
 use holdfast_host::config::NodeTimers as Elections;
+use holdfast_overlay::PlantedBug;
 use holdfast_proto::types::VolumeId;
 use serde::{Deserialize, Serialize};
 

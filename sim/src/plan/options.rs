@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use holdfast_cluster::delegated_machine::{DelegationPolicy, TreePolicy};
 use holdfast_cluster::disk::sim::SimRandom;
-use holdfast_cluster::planted::PlantedBug;
 use holdfast_cluster::raft::version_barrier::OLDEST_SERVED;
 use holdfast_cluster::version;
+use holdfast_overlay::PlantedBug;
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, RuleTopic, Shortcut, SimDeviceKind, SimFencingMode, serde_formats};

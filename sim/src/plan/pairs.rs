@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::planted::PlantedBug;
+use holdfast_overlay::PlantedBug;
 
 use super::{Plan, PlanOptions};
 use crate::enumerated::{PairSetup, RequestPair};

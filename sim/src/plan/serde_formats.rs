@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use holdfast_cluster::command::ClusterTimers;
 use holdfast_cluster::disk::sim::SimLatency;
-use holdfast_cluster::planted::PlantedBug;
 use holdfast_host::config::{NodeTimers as Elections, StorageTimers};
+use holdfast_overlay::PlantedBug;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -83,7 +83,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::planted::PlantedBug;
+    use holdfast_overlay::PlantedBug;
 
     use super::super::file::PlanFile;
     use super::*;

@@ -8,16 +8,17 @@ use holdfast_cluster::command::{
 };
 use holdfast_cluster::log_time::LogTime;
 use holdfast_cluster::outcome::DutyKind;
-use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::planted;
 use holdfast_cluster::state::{ClusterState, CommandEntry, Lease, LeaseId};
 use holdfast_node::open_files::is_suspected;
+use holdfast_overlay::PlantedBug;
 use holdfast_proto::types::{OpenId, SessionId};
 
 use crate::event::{BreakOutcome, RecordedStorageOp, SimEvent, SimTime};
 
 /// True if a planted bug gives the opens of `owner` away although it is only suspected.
 fn is_reclaimable_before_fence(state: &ClusterState, owner: NodeIncarnation) -> bool {
-    planted::is(PlantedBug::ReclaimBeforeFence) && is_suspected(state, owner.node)
+    planted::is(PlantedBug::ReclaimBeforeFence.name()) && is_suspected(state, owner.node)
 }
 
 /// Compares the states along the log.

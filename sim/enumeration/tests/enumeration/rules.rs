@@ -52,8 +52,8 @@ const RULES: &[(Rule, Oracle, &str)] = &[
 pub fn disable_chosen() -> Option<Rule> {
     let name = std::env::var("HOLDFAST_ENUMERATION_WITHOUT").ok()?;
     #[cfg(feature = "planted")]
-    if let Some(bug) = holdfast_machine::planted::PlantedBug::from_name(&name) {
-        holdfast_machine::planted::plant(bug);
+    if let Some(bug) = holdfast_overlay::PlantedBug::from_name(&name) {
+        holdfast_machine::planted::plant(bug.name());
         return None;
     }
     let rule = RULES.iter().map(|(rule, ..)| *rule).find(|rule| format!("{rule:?}") == name);
@@ -124,7 +124,8 @@ fn the_keeper_reports_a_node_that_breaks_a_rule_of_its_ports() {
 #[cfg(feature = "planted")]
 #[test]
 fn each_planted_bug_of_moving_volumes_is_found() {
-    use holdfast_machine::planted::{self, PlantedBug::*};
+    use holdfast_machine::planted;
+    use holdfast_overlay::PlantedBug::*;
     let _product = UNCHANGED_PRODUCT.write();
     let bugs = [
         (
@@ -152,7 +153,7 @@ fn each_planted_bug_of_moving_volumes_is_found() {
     let mut missed = Vec::new();
     for (bug, oracle, pattern) in bugs {
         let result = check(oracle, pattern, |case| {
-            planted::plant(bug);
+            planted::plant(bug.name());
             let found = violated(case, None);
             planted::clear();
             found
