@@ -15,7 +15,7 @@ REPOSITORY = Path(__file__).resolve().parents[1]
 GROUPS_MAX = 2
 # A clone does not know which commit CI has seen last. The commits of one push are made within a few hours,
 # and the push before it may have failed.
-RECENT_HOURS = 6
+RECENT_HOURS = 12
 
 
 @dataclass(frozen=True)
