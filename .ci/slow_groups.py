@@ -42,7 +42,6 @@ class History:
 class Candidate:
     group: Group
     reason: str
-    is_required: bool = False
 
 
 def read_groups() -> list[Group]:
@@ -81,7 +80,7 @@ def rank(groups: list[Group], history: History, turn: int) -> list[Candidate]:
         if group.needs_history and not history.is_complete:
             print(f"== group {group.name}: left out, because it builds a release, and this clone lacks the history")
         elif file := first_change(group.required_by, history):
-            required.append(Candidate(group, f"required by a recent change of {file}", is_required=True))
+            required.append(Candidate(group, f"required by a recent change of {file}"))
         elif file := first_change(group.paths, history):
             changed.append(Candidate(group, f"a recent commit has changed {file}"))
         else:
@@ -100,7 +99,7 @@ def run_groups(candidates: list[Candidate], seconds_left: Callable[[], float], r
         if len(results) == GROUPS_MAX:
             break
         group, left = candidate.group, seconds_left()
-        if group.seconds > left and not candidate.is_required:
+        if group.seconds > left:
             print(
                 f"== group {group.name}: NOT STARTED, because it may take {group.seconds} s, and {left:.0f} s are left"
             )

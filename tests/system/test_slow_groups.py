@@ -49,7 +49,7 @@ def test_a_change_of_the_drbd_driver_meets_drbd_whatever_else_has_changed():
     assert driver
     others = [path for group in GROUPS for path in group.paths]
     for turn, file in enumerate(driver * len(GROUPS)):
-        assert chosen(GROUPS, [*others, file], turn, seconds=0) == ["drbd"]
+        assert chosen(GROUPS, [*others, file], turn)[0] == "drbd"
 
 
 def test_changed_groups_come_first_and_another_one_fills_up():
