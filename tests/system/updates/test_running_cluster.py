@@ -10,9 +10,9 @@ from .old_cluster import OLD_RELEASES, SNAPSHOT_ENTRIES, OldCluster, program_of
 
 pytestmark = pytest.mark.slow
 
-# Release 0.1.0 makes a snapshot after 20,000 entries. Each create needs two, and so does each read of a file.
+# Release 0.1.0 makes a snapshot after 20,000 entries. Each open needs one, and each read of a file two.
 OPEN_FILES = 2_500
-READS = 7_700
+READS = 9_000
 PIECE_BYTES = 256 << 10
 
 
@@ -56,11 +56,14 @@ def test_the_first_release_reads_a_snapshot_that_the_node_has_received(cluster, 
     """Later releases store their snapshots as the program under test does."""
     old = OldCluster(cluster, release)
     cluster.stop(3)
+    for number in range(OPEN_FILES):
+        (cluster.volume / str(number)).touch()
     # Without commands on its command line, smbclient keeps its files open until its input ends.
     log = cluster.exits.enter_context(cluster.log(1, "smbclient").open("w"))
     holder = spawn(cluster.exits, cluster.smbclient(1, "")[:-2], stdin=subprocess.PIPE, stdout=log, stderr=log)
     commands = [f"open {number}" for number in range(OPEN_FILES)] + ["get plan.txt /dev/null"] * READS + ["mkdir done"]
-    holder.stdin.write("\n".join([*commands, ""]).encode())
+    # smbclient takes a line from its buffer only while the pipe has more, so empty lines follow the commands.
+    holder.stdin.write("\n".join(commands).encode() + b"\n" * (16 << 10))
     holder.stdin.flush()
     wait_until("smbclient has sent all requests", (cluster.volume / "done").exists, 5 * PATIENCE_SECONDS)
     old.start(3, old.new)
