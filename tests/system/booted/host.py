@@ -11,6 +11,8 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
+from linux_client import kernel_environment
+
 from ..waiting import wait_until
 from . import network, timeline
 from .disk import Disk, copy_sparse
@@ -26,7 +28,7 @@ END_OF_COMMAND = re.compile(rb"\n#status (\d+)\n\Z")
 TERMINAL_CODES = re.compile(r"\x1b(\[[0-9;?!]*[a-zA-Z]|\][^\x07\x1b]*(\x07|\x1b\\)|M)")
 
 # Arguments: the image's tree, the directory of the disks, and the kernel's command line. The host's memory is a file
-# in TMPDIR.
+# in TMPDIR. A preloaded library lies in the tree, and has a shorter path there.
 START_KERNEL = """
 cd "$1"
 mount --rbind /dev dev
@@ -34,7 +36,7 @@ mount --bind /proc proc
 mount --bind "$2" mnt
 mount -t tmpfs memory tmp
 shift 2
-TMPDIR=/tmp exec chroot . linux.uml "$@"
+TMPDIR=/tmp exec chroot . env LD_PRELOAD="${LD_PRELOAD#"$PWD"}" linux.uml "$@"
 """
 
 
@@ -53,6 +55,7 @@ class Host:
         self.name = f"host{number}"
         self.address = Network.LAN.address(number)
         self.image = image
+        self.environment = kernel_environment(image.tree / "usr/lib")
         self.directory = directory
         self.system_disk = directory / f"{self.name}.system"
         self.log_disk = Disk("log", "/dev/ubdb", directory / f"{self.name}.log", self.run)
@@ -82,6 +85,7 @@ class Host:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
+            env=self.environment,
             start_new_session=True,
         )
         # Where the scheduler groups processes by session, a nice value counts only within that group.
