@@ -4,6 +4,7 @@ import itertools
 import os
 import random
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -40,9 +41,14 @@ def mount_options(suite: str, faults: list[Fault]) -> str:
     return f"{os.environ.get('PROGRAMS_OPTIONS', advised)},{COMMON_OPTIONS}"
 
 
-def observe(cluster: Cluster, suite: str, storage: Storage, faults: list[Fault]) -> list[Observation]:
+def observe(
+    new_cluster: Callable[..., Cluster], suite: str, storage: Storage, faults: list[Fault]
+) -> list[Observation]:
     cache = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "kernels"
-    kernel, options = provide_kernel(cache, suite), mount_options(suite, faults)
+    # The download comes first, because the cluster's network has no way out.
+    kernel = provide_kernel(cache, suite)
+    cluster = new_cluster(hosts=Switch)
+    options = mount_options(suite, faults)
     print(f"\nLinux {version_of(kernel)}, {storage.value} volume, {options}")
     observations = []
     prepare_files(cluster.volume)
@@ -85,11 +91,11 @@ def observe(cluster: Cluster, suite: str, storage: Storage, faults: list[Fault])
 
 
 def test_no_program_notices_a_planned_stop(new_cluster, suite, storage):
-    observations = observe(new_cluster(hosts=Switch), suite, storage, PLANNED_STOPS)
+    observations = observe(new_cluster, suite, storage, PLANNED_STOPS)
     assert not [str(it) for it in observations if it.errors or it.abandoned]
 
 
 def test_a_kill_causes_no_wrong_result_and_no_lost_close(new_cluster, suite, storage):
-    observations = observe(new_cluster(hosts=Switch), suite, storage, [kill])
+    observations = observe(new_cluster, suite, storage, [kill])
     assert not [str(it) for it in observations if it.unclosed]
     assert not [step for it in observations for step in it.errors if "WrongResult" in step.error]
