@@ -8,6 +8,7 @@ pub mod mounts;
 #[cfg(not(madsim))]
 pub mod process;
 pub mod program;
+pub mod schedule;
 pub mod service_manager;
 pub mod shell;
 pub mod size;
