@@ -6,13 +6,13 @@ import os
 import re
 import struct
 import subprocess
-from pathlib import Path
 
 import pytest
 
 from .file_changes import create_old_file, create_tree, describe_tree, differences
 from .loop_node import NODE
-from .processes import free_ports, run
+from .other_site import OtherSite
+from .processes import run
 from .waiting import until
 
 pytestmark = pytest.mark.root
@@ -20,48 +20,6 @@ pytestmark = pytest.mark.root
 SUBVOLUME = ("--path", "data", "--create-directory", "--size-limit", "900MiB")
 VOLUME_BYTES = 2 << 30
 ODD_PATH = "a b/$(x) 'y'"
-
-
-class OtherSite:
-    def __init__(self, program, directory, exits, image_bytes):
-        self.program, self.directory = program, directory
-        self.disk, self.keys = directory / "disk", directory / "authorized_keys"
-        self.copies_directory = self.disk / "files"
-        (self.port,) = free_ports(1)
-        self.destination = f"ssh://root@127.0.0.1:{self.port}"
-        self.sshd = None
-        run("truncate", "--size", image_bytes, directory / "image")
-        run("mkfs.btrfs", "-q", directory / "image")
-        self.disk.mkdir()
-        run("mount", "-o", "loop", directory / "image", self.disk)
-        exits.callback((directory / "image").unlink)
-        exits.callback(run, "umount", "--lazy", self.disk)
-        exits.callback(self.stop)
-        for key in ("host", "admin"):
-            run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / key)
-        self.keys.write_text((directory / "admin.pub").read_text())
-        # The administrator's own logon, without root's files on this machine.
-        options = f"-F none -i {directory}/admin -oUserKnownHostsFile={directory}/known -oStrictHostKeyChecking=no"
-        (directory / "ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh {options} "$@"\n')
-        (directory / "ssh").chmod(0o755)
-        self.administrator = os.environ | {"PATH": f"{directory}:{os.environ['PATH']}"}
-        self.start()
-
-    def start(self):
-        settings = [f"ListenAddress=127.0.0.1:{self.port}", f"AuthorizedKeysFile={self.keys}", "StrictModes=no"]
-        settings += ["PidFile=none", "UsePAM=no", "PasswordAuthentication=no"]
-        Path("/run/sshd").mkdir(exist_ok=True)
-        line = ["/usr/sbin/sshd", "-De", "-f", os.devnull, "-h", self.directory / "host"]
-        with (self.directory / "sshd.log").open("w") as log:
-            self.sshd = subprocess.Popen([*line, *(f"-o{it}" for it in settings)], stderr=log)
-        until("sshd listens", lambda: "listening" in (self.directory / "sshd.log").read_text())
-
-    def stop(self):
-        self.sshd.terminate()
-        self.sshd.wait()
-
-    def copies(self):
-        return sorted(path.name for path in self.copies_directory.glob("2*"))
 
 
 class Backup:
