@@ -45,19 +45,12 @@ impl pb::StatusReply {
         nodes.filter_map(|node| Some((node.id, node.maintenance.as_ref()?.notifier.as_ref()?)))
     }
 
-    /// The latest scrub of each moving volume that any reached host knows of.
-    pub fn latest_scrubs(&self) -> impl Iterator<Item = &pb::Scrub> {
-        let mut scrubs: Vec<&pb::Scrub> = self.reports().flat_map(|it| &it.scrubs).collect();
-        scrubs.retain(|scrub| self.moving_volumes.iter().any(|it| it.volume == scrub.volume));
-        latest_of_each_volume(scrubs)
-    }
-
     /// The latest record of each volume's backup, also of one that has been turned off.
     pub fn latest_backups(&self) -> impl Iterator<Item = &pb::Backup> {
         latest_of_each_volume(self.reports().flat_map(|report| &report.backups).collect())
     }
 
-    fn reports(&self) -> impl Iterator<Item = &pb::MaintenanceReport> {
+    pub(crate) fn reports(&self) -> impl Iterator<Item = &pb::MaintenanceReport> {
         self.nodes.iter().filter_map(|node| node.maintenance.as_ref())
     }
 }
@@ -66,16 +59,6 @@ impl pb::StatusReply {
 pub trait VolumeRecord {
     fn volume(&self) -> u64;
     fn time_micros(&self) -> u64;
-}
-
-impl VolumeRecord for pb::Scrub {
-    fn volume(&self) -> u64 {
-        self.volume
-    }
-
-    fn time_micros(&self) -> u64 {
-        self.finished_micros
-    }
 }
 
 impl VolumeRecord for pb::Backup {
@@ -88,7 +71,9 @@ impl VolumeRecord for pb::Backup {
     }
 }
 
-fn latest_of_each_volume<R: VolumeRecord>(mut records: Vec<&R>) -> impl Iterator<Item = &R> {
+pub(crate) fn latest_of_each_volume<R: VolumeRecord>(
+    mut records: Vec<&R>,
+) -> impl Iterator<Item = &R> {
     records.sort_by_key(|record| record.time_micros());
     let latest: BTreeMap<u64, &R> = records.into_iter().map(|it| (it.volume(), it)).collect();
     latest.into_values()
@@ -135,28 +120,6 @@ impl pb::Backup {
     }
 }
 
-impl pb::Scrub {
-    /// The result and its time, as a phrase.
-    pub fn summary(&self) -> String {
-        let result = match (self.failure.as_str(), self.damaged_blocks, self.repaired_bytes) {
-            ("", 1.., _) => format!("DAMAGED blocks: {}", self.damaged_blocks),
-            ("", 0, Some(0)) => "all checksums are right, and the copies are equal".to_owned(),
-            ("", 0, Some(bytes)) => format!(
-                "all checksums are right; {} of the standby's copy differed, and were repaired",
-                format_bytes(bytes)
-            ),
-            ("", 0, None) if self.not_compared.is_empty() => "all checksums are right".to_owned(),
-            ("", 0, None) => format!(
-                "all checksums are right; the copies were not compared, because {}",
-                self.not_compared
-            ),
-            (failure, ..) => format!("FAILED: {}", failure.trim_end_matches('.')),
-        };
-        let time = format_timestamp(Duration::from_micros(self.finished_micros));
-        format!("volume {} on node {}, {time}: {result}", self.volume, self.node)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -178,22 +141,5 @@ mod tests {
         assert!(!backup.is_overdue(hours(4)) && backup.is_overdue(hours(5)));
         backup.interval_seconds = 0;
         assert!(!backup.is_overdue(hours(5)));
-    }
-
-    #[test]
-    fn the_newest_scrub_counts_whichever_host_knows_of_it() {
-        let node = |finished_micros| {
-            let scrub = |volume| pb::Scrub { volume, finished_micros, ..Default::default() };
-            let report =
-                pb::MaintenanceReport { scrubs: vec![scrub(1), scrub(2)], ..Default::default() };
-            pb::Node { maintenance: Some(report), ..Default::default() }
-        };
-        let status = pb::StatusReply {
-            nodes: vec![node(5), node(9), node(7)],
-            moving_volumes: vec![pb::MovingVolume { volume: 1, ..Default::default() }],
-            ..Default::default()
-        };
-        let latest: Vec<_> = status.latest_scrubs().map(|it| it.finished_micros).collect();
-        assert_eq!(latest, [9]);
     }
 }

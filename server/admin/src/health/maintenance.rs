@@ -1,8 +1,6 @@
-//! Problems that the maintenance services report: notifications and backups that fail, and what scrubs have found.
+//! Problems that the maintenance services report: notifications and backups that fail.
 
 use std::time::Duration;
-
-use holdfast_system::size::format_bytes;
 
 use super::problem::{Problem, Topic, Urgency, with_full_stop};
 use crate::pb;
@@ -11,7 +9,7 @@ pub(super) fn problems(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     let failing = status.notifiers().filter(|(_, notifier)| !notifier.failure.is_empty());
     let failing = failing.map(|(node, notifier)| failed_delivery(node, &notifier.failure));
     let backups = status.latest_backups().filter_map(|backup| backup_problem(backup, now));
-    failing.chain(status.latest_scrubs().filter_map(scrub_problem)).chain(backups).collect()
+    failing.chain(super::scrub::problems(status, now)).chain(backups).collect()
 }
 
 fn backup_problem(backup: &pb::Backup, now: Duration) -> Option<Problem> {
@@ -54,41 +52,4 @@ fn failed_delivery(node: u64, failure: &str) -> Problem {
             with_full_stop(failure)
         ),
     }
-}
-
-fn scrub_problem(scrub: &pb::Scrub) -> Option<Problem> {
-    let pb::Scrub { volume, node, failure, damaged_blocks, repaired_bytes, .. } = scrub;
-    let again = format!("run `holdfast volume scrub {volume}` on the owner");
-    let (urgency, finding, advice) = if !failure.is_empty() {
-        (
-            Urgency::Risk,
-            format!("the scrub of volume {volume} fails: {failure}"),
-            format!(
-                "Node {node} could not scrub volume {volume}: {} Correct that, and {again}.",
-                with_full_stop(failure)
-            ),
-        )
-    } else if *damaged_blocks > 0 {
-        (
-            Urgency::Degradation,
-            format!("volume {volume} is damaged on node {node}"),
-            format!(
-                "A scrub has found damaged blocks in volume {volume} on node {node}, whose kernel log names the files. \
-                 If the volume has a second copy, run `holdfast volume move {volume}` to make that the owner's. \
-                 Otherwise restore the files. Then {again}, and check the disk."
-            ),
-        )
-    } else {
-        let size = format_bytes(repaired_bytes.filter(|bytes| *bytes > 0)?);
-        (
-            Urgency::Risk,
-            format!("the copies of volume {volume} differed"),
-            format!(
-                "A scrub has overwritten {size} of the standby's copy of volume {volume} with that of node {node}, whose \
-                 checksums are right. Disks that were used before differ in their first scrub. Otherwise check the \
-                 other server's disk. To end this warning, {again}."
-            ),
-        )
-    };
-    Some(Problem { topic: Topic::Scrub(*volume), urgency, finding, advice })
 }

@@ -4,6 +4,7 @@
 mod maintenance;
 mod problem;
 mod problems;
+mod scrub;
 mod volumes;
 mod voters;
 
