@@ -87,7 +87,10 @@ pub use range_clone::RangeCloneId;
 pub use reparse::symlink_reparse_point;
 pub use search::name_matches;
 pub use snapshot_pattern::{SnapshotPattern, SnapshotPatternError};
-pub use snapshot_provider::{SnapshotAccess, SnapshotError, SnapshotProgram, SnapshotProvider};
+pub use snapshot_provider::{
+    OmissionCause, OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotProgram,
+    SnapshotProvider,
+};
 
 /// A name that was added to a directory or removed from it.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -32,6 +32,12 @@ pub enum SnapshotError {
         "btrfs refuses: run the node as root, or as the owner of the subvolumes with the mount option user_subvol_rm_allowed"
     )]
     BtrfsPermission,
+    #[error(
+        "the directory of snapshots, or a snapshot, is beyond a size limit of btrfs: raise the limit of the share that has the volume's root, or lift the snapshot's with `btrfs qgroup limit none PATH`"
+    )]
+    BtrfsLimit,
+    #[error("the snapshot lacks files of the share, at /{}: {}", .0.path, .0.cause)]
+    Incomplete(OmittedSubvolume),
     #[error("CephFS refuses: give the mount's client the flag \"s\" in its MDS capabilities")]
     CephPermission,
     #[error(
@@ -56,6 +62,41 @@ pub enum SnapshotError {
     Storage(#[from] VfsError),
 }
 
+/// A subvolume of btrfs that cannot be reached or copied.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OmittedSubvolume {
+    /// From the volume's root. If the cause hides the subvolume's own path, that of the enclosing subvolume.
+    pub path: String,
+    pub cause: OmissionCause,
+}
+
+/// The texts follow the path, and end with a remedy.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum OmissionCause {
+    #[error(
+        "the node's user does not own this subvolume, or may not write to its parent: correct that with `chown`"
+    )]
+    ForeignOwner,
+    #[error(
+        "the subvolume was moved during the snapshot, or a mount covers it: take another snapshot, or unmount that"
+    )]
+    Displaced,
+    #[error("the path of this subvolume is too long: shorten the names of its directories")]
+    LongPath,
+    #[error("this subvolume cannot be copied ({0}): see the kernel's log")]
+    Failure(String),
+    #[error(
+        "a subvolume below it is in a directory that the node's user may not read: find it with `find -inum 256`, and give that user access"
+    )]
+    BelowClosedDirectory,
+    #[error(
+        "a subvolume below it has too long a path: find it with `find -inum 256`, and shorten the names of its directories"
+    )]
+    BelowLongPath,
+    #[error("a subvolume below it cannot be found ({0}): see the kernel's log")]
+    BelowDamage(String),
+}
+
 /// Callers make at most one call at a time for each snapshot, in the whole cluster.
 #[async_trait]
 pub trait SnapshotProvider: Send + Sync + fmt::Debug {
@@ -69,13 +110,13 @@ pub trait SnapshotProvider: Send + Sync + fmt::Debug {
         access: SnapshotAccess,
     ) -> Result<(), SnapshotError>;
 
-    /// Every error but [`SnapshotError::Exists`] may leave a part of the snapshot.
+    /// Every error but [`SnapshotError::Exists`] may leave a part of the snapshot. Returns what the snapshot lacks.
     async fn create(
         &self,
         issuer: IoIssuer,
         time: FileTime,
         access: SnapshotAccess,
-    ) -> Result<(), SnapshotError>;
+    ) -> Result<Vec<OmittedSubvolume>, SnapshotError>;
 
     /// Deletes whatever exists of a snapshot.
     async fn delete(&self, issuer: IoIssuer, time: FileTime) -> Result<(), SnapshotError>;

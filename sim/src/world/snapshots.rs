@@ -9,7 +9,8 @@ use holdfast_cluster::command::SnapshotId;
 use holdfast_proto::types::{FileTime, VolumeId};
 use holdfast_vfs::memory::StorageControl;
 use holdfast_vfs::{
-    IoIssuer, SnapshotAccess, SnapshotError, SnapshotProvider, VfsError, VolumePath,
+    IoIssuer, OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotProvider, VfsError,
+    VolumePath,
 };
 use parking_lot::Mutex;
 
@@ -68,14 +69,14 @@ impl SnapshotProvider for SimSnapshots {
         issuer: IoIssuer,
         time: FileTime,
         _: SnapshotAccess,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<Vec<OmittedSubvolume>, SnapshotError> {
         let id = SnapshotId { volume: self.volume, time };
         self.step(issuer).await?;
         if !self.stored.lock().insert(id) {
             return Err(SnapshotError::Exists);
         }
         self.step(issuer).await?.recorder.record(SimEvent::Backup(BackupEvent::SnapshotStored(id)));
-        Ok(())
+        Ok(Vec::new())
     }
 
     async fn delete(&self, issuer: IoIssuer, time: FileTime) -> Result<(), SnapshotError> {

@@ -15,7 +15,7 @@ use holdfast_cluster::command::{
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_proto::fsctl::srv_enumerate_snapshots::token;
 use holdfast_proto::types::{FileTime, VolumeId};
-use holdfast_vfs::{SnapshotAccess, SnapshotError, SnapshotProvider, VfsError};
+use holdfast_vfs::{OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotProvider, VfsError};
 
 use crate::Node;
 use crate::ports::SubmitError;
@@ -124,12 +124,14 @@ impl SnapshotJob {
             .with_node_lease(self.provider.create(self.node.issuer(), self.id.time, access))
             .await;
         let step = match result {
-            Ok(()) => SnapshotStep::MarkReady,
+            Ok(_) => SnapshotStep::MarkReady,
             Err(SnapshotError::Exists) => SnapshotStep::Forget,
             Err(_) => SnapshotStep::MarkObsolete,
         };
         self.record(step).await?;
-        result?;
+        for OmittedSubvolume { path, cause } in result? {
+            tracing::warn!(volume = %self.id.volume, path, %cause, "a snapshot is incomplete");
+        }
         tracing::info!(volume = %self.id.volume, name = token(self.id.time), ?origin, "snapshot created");
         Ok(())
     }
@@ -146,10 +148,10 @@ impl SnapshotJob {
     }
 
     /// The permit is not held during the call, which may take minutes, and concerns no open.
-    async fn with_node_lease(
+    async fn with_node_lease<T>(
         &self,
-        call: impl Future<Output = Result<(), SnapshotError>>,
-    ) -> Result<(), SnapshotError> {
+        call: impl Future<Output = Result<T, SnapshotError>>,
+    ) -> Result<T, SnapshotError> {
         drop(self.node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?);
         call.await
     }

@@ -13,7 +13,8 @@ use super::create::remove_orphans;
 use super::errno::os_error;
 use super::hidden_directories::open_staging;
 use super::node_staging::{names_in, open_directory};
-use super::subvolumes::{is_subvolume_root, paths_beneath};
+use super::subvolumes::Survey;
+use super::subvolumes::calls::is_subvolume_root;
 use super::volume::{VolumeState, VolumeView};
 use crate::name_rules::{BTRFS_SNAPSHOT_DIRECTORY, STAGING_DIRECTORY};
 use crate::{DirRef, VfsResult, VolumePath};
@@ -104,11 +105,14 @@ fn for_each_beneath(
     if !is_subvolume_root(root) {
         return Ok(());
     }
-    let listed = open_directory(root, ".").and_then(|root| paths_beneath(&root, snapshots));
-    for subvolume in listed.map_err(os_error(OPERATION))? {
+    let listed = open_directory(root, ".").and_then(|root| Survey::of(&root, snapshots));
+    for subvolume in listed.map_err(os_error(OPERATION))?.paths {
         match open_directory(root, &format!("{subvolume}/{STAGING_DIRECTORY}")) {
             Ok(staging) => visit(staging.as_fd())?,
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+            // The node has staged nothing where it cannot reach.
+            Err(
+                Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::ACCESS | Errno::NAMETOOLONG,
+            ) => {}
             Err(errno) => return Err(os_error(OPERATION)(errno)),
         }
     }

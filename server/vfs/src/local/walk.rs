@@ -14,7 +14,7 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
 use super::reparse::{self, reparse_point};
-use super::subvolumes::is_subvolume_root;
+use super::subvolumes::calls::is_subvolume_root;
 use super::unreadable::{confirm_error, dangling_error};
 use super::volume::{StatFields, VolumeState, kind_of, open_beneath, retry_if_removed};
 use crate::byte_names::decode_name;

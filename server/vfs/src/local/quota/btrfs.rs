@@ -7,12 +7,16 @@ use rustix::ioctl::{Opcode, opcode};
 
 use super::storage_error;
 use crate::local::btrfs_ioctl::{IOCTL_GROUP, SUBVOLUME_INODE, ioctl};
-use crate::local::subvolumes;
+use crate::local::subvolumes::calls::id_of;
 use crate::{DirectoryQuota, QuotaError};
 
 const SUPER_MAGIC: u32 = 0x9123_683e;
 /// BTRFS_QGROUP_LIMIT_MAX_RFER.
 const LIMIT_REFERENCED: u64 = 1;
+/// BTRFS_QGROUP_LIMIT_MAX_EXCL.
+const LIMIT_EXCLUSIVE: u64 = 2;
+/// More than btrfs charges to a subvolume for sealing it, and for deleting the subvolumes in it.
+const METADATA_MARGIN: u64 = 4 << 20;
 
 /// Words 2 and 3 are the UUID of the file system.
 const FS_INFO: Opcode = opcode::read::<[u64; 128]>(IOCTL_GROUP, 31);
@@ -23,23 +27,67 @@ pub(super) fn contains(directory: &OwnedFd) -> Result<bool, QuotaError> {
     Ok(rustix::fs::fstatfs(directory).map_err(storage_error)?.f_type as u32 == SUPER_MAGIC)
 }
 
-/// Reads the quota from sysfs, which needs no privileges.
+/// The figures of a subvolume in sysfs, which needs no privileges.
+pub(in crate::local) struct QuotaGroup {
+    /// The directory of all groups of the file system.
+    groups: String,
+    subvolume: u64,
+}
+
+impl QuotaGroup {
+    pub fn of(subvolume: &OwnedFd) -> Result<QuotaGroup, Errno> {
+        let info = ioctl::<FS_INFO>(subvolume, &[])?;
+        let mut uuid = format!("{:016x}{:016x}", u64::from_be(info[2]), u64::from_be(info[3]));
+        for position in [8, 13, 18, 23] {
+            uuid.insert(position, '-');
+        }
+        Ok(QuotaGroup {
+            groups: format!("/sys/fs/btrfs/{uuid}/qgroups"),
+            subvolume: id_of(subvolume)?,
+        })
+    }
+
+    /// None if quotas are off.
+    fn quota(&self) -> Option<DirectoryQuota> {
+        let limit = Some(self.figure("max_referenced")?).filter(|limit| *limit > 0);
+        // New data is only reserved until its transaction commits.
+        let used = self.figure("referenced")?.saturating_add(self.figure("rsv_data")?);
+        Some(DirectoryQuota { limit, used })
+    }
+
+    /// True while btrfs counts the groups anew, or has given up counting.
+    fn is_inconsistent(&self) -> bool {
+        self.read("inconsistent") == Some(1)
+    }
+
+    fn figure(&self, name: &str) -> Option<u64> {
+        self.read(&format!("0_{}/{name}", self.subvolume))
+    }
+
+    fn read(&self, path: &str) -> Option<u64> {
+        std::fs::read_to_string(format!("{}/{path}", self.groups)).ok()?.trim().parse().ok()
+    }
+}
+
 pub(super) fn quota(directory: &OwnedFd) -> Result<DirectoryQuota, QuotaError> {
     require_subvolume(directory)?;
-    let subvolume = subvolumes::id_of(directory).map_err(storage_error)?;
-    let info = ioctl::<FS_INFO>(directory, &[]).map_err(storage_error)?;
-    let mut uuid = format!("{:016x}{:016x}", u64::from_be(info[2]), u64::from_be(info[3]));
-    for position in [8, 13, 18, 23] {
-        uuid.insert(position, '-');
+    QuotaGroup::of(directory).map_err(storage_error)?.quota().ok_or(QuotaError::Disabled)
+}
+
+/// True if btrfs may come to refuse a small change of the subvolume because of its limit, although no data is added.
+pub(in crate::local) fn may_reach_limit(subvolume: &OwnedFd) -> bool {
+    let Ok(group) = QuotaGroup::of(subvolume) else { return false };
+    let Some(DirectoryQuota { limit: Some(limit), used }) = group.quota() else { return false };
+    used.saturating_add(METADATA_MARGIN) > limit || group.is_inconsistent()
+}
+
+/// Removes the limits of a subvolume, if it has any and the caller is root.
+pub(in crate::local) fn lift_limits(subvolume: &OwnedFd) -> Result<(), Errno> {
+    let words = [0, LIMIT_REFERENCED | LIMIT_EXCLUSIVE, u64::MAX, u64::MAX];
+    match ioctl::<QGROUP_LIMIT>(subvolume, &words) {
+        Ok(_) | Err(Errno::PERM | Errno::NOTCONN | Errno::NOENT) => Ok(()),
+        Err(errno) => Err(errno),
     }
-    let read = |name: &str| {
-        let text =
-            std::fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/qgroups/0_{subvolume}/{name}"));
-        text.ok().and_then(|text| text.trim().parse::<u64>().ok()).ok_or(QuotaError::Disabled)
-    };
-    let limit = Some(read("max_referenced")?).filter(|limit| *limit > 0);
-    // New data is only reserved until its transaction commits.
-    Ok(DirectoryQuota { limit, used: read("referenced")?.saturating_add(read("rsv_data")?) })
 }
 
 pub(super) fn set_limit(directory: &OwnedFd, limit: Option<u64>) -> Result<(), QuotaError> {

@@ -1,6 +1,6 @@
 //! Quotas of directory trees on CephFS, btrfs and XFS.
 
-mod btrfs;
+pub(super) mod btrfs;
 pub mod projects;
 
 use std::os::fd::{AsFd, OwnedFd};

@@ -1,75 +1,164 @@
 //! Snapshots of a btrfs subvolume, with the subvolumes in it.
 //!
-//! btrfs copies a nested subvolume as an empty directory, and each share with a size limit is one. So each gets a snapshot
-//! of its own, and the tree gets its name when it is complete.
+//! btrfs copies a nested subvolume as an empty placeholder, and each share with a size limit is one. So each gets a snapshot
+//! of its own, which replaces the placeholder, and the tree gets its name when it is complete. The placeholder of a subvolume that
+//! cannot be copied stays.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::fs::{AtFlags, RenameFlags};
 use rustix::io::Errno;
 
 use crate::byte_names::encode_name;
-use crate::local::subvolumes::{
-    delete_tree, nested_subvolumes, open_directory, set_read_only, snapshot_in,
-};
+use crate::local::hidden_directories::chown_to_volume_owner;
+use crate::local::quota::btrfs::may_reach_limit;
+use crate::local::subvolumes::calls::{self, Location, open_directory, snapshot_in};
+use crate::local::subvolumes::nested::{self, NestedSubvolume};
+use crate::local::subvolumes::removal::delete_tree;
+use crate::local::subvolumes::reserve::{Purpose, Reserve};
+use crate::local::subvolumes::{is_placeholder, restore_write_time};
 use crate::local::volume::DIRECTORY_MODE;
-use crate::{SnapshotAccess, VolumePath};
+use crate::name_rules::BTRFS_SNAPSHOT_DIRECTORY;
+use crate::{OmittedSubvolume, SnapshotAccess, VolumePath};
 
 pub(super) fn create(
     root: &OwnedFd,
     directory: &VolumePath,
     name: &str,
     access: SnapshotAccess,
-) -> Result<(), Errno> {
-    let mut parent = open_directory(root, "")?;
-    for component in directory.components() {
-        match rustix::fs::mkdirat(&parent, component, DIRECTORY_MODE) {
-            Ok(()) | Err(Errno::EXIST) => parent = open_directory(&parent, component)?,
-            Err(errno) => return Err(errno),
+) -> Result<Vec<OmittedSubvolume>, Errno> {
+    if let Err(errno) = Reserve::keep(root) {
+        tracing::warn!(%errno, "cannot keep a reserve for snapshots on the volume");
+    }
+    Reserve::draw_for(Purpose::Creation, root, || {
+        let parent = open_or_create(root, directory)?;
+        delete_unfinished(&parent, name)?;
+        let partial = partial_name(name);
+        let mut copier = TreeCopier { parent: &parent, name, access, omitted: Vec::new() };
+        let nested =
+            nested::directly_within(root, "", directory.components().next(), &mut copier.omitted)?;
+        snapshot_in(root, &parent, &partial, SnapshotAccess::Writable)?;
+        copier.complete(root, &open_directory(&parent, &partial)?, "", nested)?;
+        let renamed =
+            rustix::fs::renameat_with(&parent, &partial, &parent, name, RenameFlags::NOREPLACE);
+        if renamed.is_err() {
+            delete_tree(&parent, &partial)?;
         }
-    }
-    let partial = partial_name(name);
-    copy_tree(root, &parent, &partial, access, directory.components().next())?;
-    let renamed =
-        rustix::fs::renameat_with(&parent, &partial, &parent, name, RenameFlags::NOREPLACE);
-    if renamed.is_err() {
-        delete_tree(&parent, &partial)?;
-    }
-    renamed.and_then(|()| rustix::fs::fsync(&parent))
+        renamed.and_then(|()| rustix::fs::fsync(&parent)).map(|()| copier.omitted)
+    })
 }
 
 pub(super) fn delete(root: &OwnedFd, directory: &VolumePath, name: &str) -> Result<(), Errno> {
     let parent = open_directory(root, directory.as_str())?;
-    let partial = partial_name(name);
-    // Clients must not see a snapshot that has lost some of its subvolumes.
-    match rustix::fs::renameat_with(&parent, name, &parent, &partial, RenameFlags::NOREPLACE) {
-        Ok(()) | Err(Errno::NOENT | Errno::EXIST) => delete_tree(&parent, &partial)?,
-        Err(errno) => return Err(errno),
-    }
-    rustix::fs::fsync(&parent)
+    Reserve::draw_for(Purpose::Deletion, root, || {
+        delete_unfinished(&parent, name)?;
+        // Clients should not see a snapshot that has lost some of its subvolumes. But a rename needs more space than a deletion.
+        let partial = partial_name(name);
+        match rustix::fs::renameat(&parent, name, &parent, &partial) {
+            Ok(()) | Err(Errno::NOENT) => delete_tree(&parent, &partial),
+            Err(Errno::NOSPC) => delete_tree(&parent, name),
+            Err(errno) => Err(errno),
+        }
+    })?;
+    calls::commit(&parent)
 }
 
 fn partial_name(name: &str) -> String {
     format!("{name}.partial")
 }
 
-/// `excluded` is the entry of `source` that contains the other snapshots.
-fn copy_tree(
-    source: &OwnedFd,
-    parent: &OwnedFd,
-    name: &str,
-    access: SnapshotAccess,
-    excluded: Option<&str>,
-) -> Result<(), Errno> {
-    snapshot_in(source, parent, name, SnapshotAccess::Writable)?;
-    let copy = open_directory(parent, name)?;
-    for nested in nested_subvolumes(source)?.iter().filter(|it| !it.is_internal(excluded)) {
-        let parent = open_directory(&copy, &nested.directory)?;
-        rustix::fs::unlinkat(&parent, &*encode_name(&nested.name), AtFlags::REMOVEDIR)?;
-        copy_tree(&open_directory(source, &nested.path())?, &parent, &nested.name, access, None)?;
+/// The name of the copy of a nested subvolume, until it is in its place.
+fn staged_name(name: &str) -> String {
+    format!("{name}.nested")
+}
+
+fn delete_unfinished(parent: &OwnedFd, name: &str) -> Result<(), Errno> {
+    delete_tree(parent, &staged_name(name))?;
+    delete_tree(parent, &partial_name(name))
+}
+
+/// The default directory of snapshots is a subvolume, so that a size limit of the volume's root does not apply to it.
+fn open_or_create(root: &OwnedFd, directory: &VolumePath) -> Result<OwnedFd, Errno> {
+    let mut parent = open_directory(root, "")?;
+    for name in directory.components() {
+        if rustix::fs::statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).is_err() {
+            let created = match directory.as_str() {
+                BTRFS_SNAPSHOT_DIRECTORY => calls::create_in(&parent, name),
+                _ => rustix::fs::mkdirat(&parent, name, DIRECTORY_MODE),
+            };
+            match created {
+                Ok(()) => chown_to_volume_owner(parent.as_fd(), name)?,
+                Err(Errno::EXIST) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
+        parent = open_directory(&parent, name)?;
     }
-    match access {
-        SnapshotAccess::ReadOnly => set_read_only(&copy),
-        SnapshotAccess::Writable => Ok(()),
+    Ok(parent)
+}
+
+struct TreeCopier<'a> {
+    /// The directory of snapshots.
+    parent: &'a OwnedFd,
+    name: &'a str,
+    access: SnapshotAccess,
+    omitted: Vec<OmittedSubvolume>,
+}
+
+impl TreeCopier<'_> {
+    /// Replaces the placeholders in `copy`, the new snapshot of the subvolume `source` at `path`, and seals it.
+    fn complete(
+        &mut self,
+        source: &OwnedFd,
+        copy: &OwnedFd,
+        path: &str,
+        nested: Vec<NestedSubvolume>,
+    ) -> Result<(), Errno> {
+        for subvolume in nested {
+            let path = nested::join(path, &subvolume.location);
+            let grafted = subvolume.open(source).and_then(|source| {
+                let deeper = nested::directly_within(&source, &path, None, &mut self.omitted)?;
+                Ok((self.graft(&source, copy, &subvolume.location)?, source, deeper))
+            });
+            match grafted {
+                Ok((copy, source, deeper)) => self.complete(&source, &copy, &path, deeper)?,
+                Err(full @ (Errno::NOSPC | Errno::DQUOT)) => return Err(full),
+                Err(errno) => {
+                    delete_tree(self.parent, &staged_name(self.name))?;
+                    self.omitted.push(nested::omission(path, errno));
+                }
+            }
+        }
+        // Unless it is root, the node must unseal a copy to delete it, which btrfs refuses at the limit that the copy has inherited.
+        if self.access == SnapshotAccess::Writable || may_reach_limit(copy) {
+            return Ok(());
+        }
+        match calls::set_access(copy, SnapshotAccess::ReadOnly) {
+            Err(Errno::DQUOT) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Returns the new copy of `source`. A rename puts it into `enclosing`, which works beyond that subvolume's size limit, and
+    /// leaves the placeholder if it fails.
+    fn graft(
+        &self,
+        source: &OwnedFd,
+        enclosing: &OwnedFd,
+        location: &Location,
+    ) -> Result<OwnedFd, Errno> {
+        if !is_placeholder(open_directory(enclosing, &location.path())?) {
+            return Err(Errno::NOENT);
+        }
+        let directory = open_directory(enclosing, &location.directory)?;
+        let before = rustix::fs::fstat(&directory)?;
+        let staged = staged_name(self.name);
+        snapshot_in(source, self.parent, &staged, SnapshotAccess::Writable)?;
+        let copy = open_directory(self.parent, &staged)?;
+        rustix::fs::renameat(self.parent, &staged, &directory, &*encode_name(&location.name))?;
+        if let Err(errno) = restore_write_time(&directory, &before) {
+            tracing::debug!(%errno, "a directory in a snapshot has the time of the snapshot");
+        }
+        Ok(copy)
     }
 }

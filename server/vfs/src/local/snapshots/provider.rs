@@ -15,8 +15,8 @@ use crate::local::btrfs_ioctl::SUBVOLUME_INODE;
 use crate::local::errno::os_error;
 use crate::local::volume::{BTRFS_MAGIC, DIRECTORY_MODE, VolumeState, has_file_system_type};
 use crate::{
-    IoIssuer, SnapshotAccess, SnapshotError, SnapshotPattern, SnapshotProgram, SnapshotProvider,
-    VolumePath,
+    IoIssuer, OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotPattern, SnapshotProgram,
+    SnapshotProvider, VolumePath,
 };
 
 /// A directory that is created here is a snapshot of CephFS.
@@ -99,6 +99,7 @@ impl LocalProvider {
         result.map_err(|errno| match (errno, &self.method) {
             (Errno::EXIST, _) => SnapshotError::Exists,
             (Errno::PERM | Errno::ACCESS, SnapshotMethod::Btrfs) => SnapshotError::BtrfsPermission,
+            (Errno::DQUOT, SnapshotMethod::Btrfs) => SnapshotError::BtrfsLimit,
             (Errno::ACCESS, SnapshotMethod::CephFs) => SnapshotError::CephPermission,
             (Errno::PERM, SnapshotMethod::CephFs) => SnapshotError::CephForbidden,
             (Errno::MLINK, SnapshotMethod::CephFs) => SnapshotError::CephLimit,
@@ -151,7 +152,7 @@ impl SnapshotProvider for LocalProvider {
         _issuer: IoIssuer,
         time: FileTime,
         access: SnapshotAccess,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<Vec<OmittedSubvolume>, SnapshotError> {
         let (directory, name) = self.location(time)?;
         let path = directory.join(&name);
         if self.exists(path.clone()).await? {
@@ -162,7 +163,9 @@ impl SnapshotProvider for LocalProvider {
                 self.run(move |root| btrfs::create(root, &directory, &name, access)).await
             }
             SnapshotMethod::CephFs => {
-                self.run(move |root| rustix::fs::mkdirat(root, path.as_str(), DIRECTORY_MODE)).await
+                self.run(move |root| rustix::fs::mkdirat(root, path.as_str(), DIRECTORY_MODE))
+                    .await?;
+                Ok(Vec::new())
             }
             SnapshotMethod::Program(program) => {
                 // A storage array does not see this host's page cache.
@@ -173,7 +176,7 @@ impl SnapshotProvider for LocalProvider {
                     "it has not created {} on the volume",
                     root.as_str()
                 ));
-                self.exists(root).await?.then_some(()).ok_or(missing)
+                self.exists(root).await?.then(Vec::new).ok_or(missing)
             }
         }
     }
