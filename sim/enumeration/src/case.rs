@@ -38,6 +38,9 @@ pub enum Timing {
     Nested,
     /// While the cluster recovers, after the repair of the first fault.
     Repair(usize),
+    /// After one more write, and so before most reports of the first fault. The number of ticks by which both faults are
+    /// delayed decides which host inspects its device first.
+    Write(usize),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,7 +76,10 @@ impl fmt::Display for Case {
             write!(formatter, "+{step} {fault}")?;
         }
         match self.second {
-            Some((timing @ (Timing::Reaction(step) | Timing::Repair(step)), fault)) => {
+            Some((
+                timing @ (Timing::Reaction(step) | Timing::Repair(step) | Timing::Write(step)),
+                fault,
+            )) => {
                 write!(formatter, " {}+{step} {fault}", kebab_case(timing))
             }
             Some((timing, fault)) => write!(formatter, " {} {fault}", kebab_case(timing)),
@@ -117,8 +123,13 @@ impl FromStr for Case {
         }
         if let [_, timing, second] = faults {
             let (timing, step) = split_step(timing)?;
-            let timings =
-                [Timing::Reaction(step), Timing::Rest, Timing::Nested, Timing::Repair(step)];
+            let timings = [
+                Timing::Reaction(step),
+                Timing::Rest,
+                Timing::Nested,
+                Timing::Repair(step),
+                Timing::Write(step),
+            ];
             case.second = Some((find_named(timing, timings)?, fault(second)?));
         }
         Ok(case)

@@ -20,6 +20,8 @@ const BLINK_TIME: Duration = Duration::from_millis(1750);
 const HANG_TIME: Duration = Duration::from_secs(18);
 /// How often the administrator repeats a command that has not helped yet.
 const ADMINISTRATOR_INTERVAL: Duration = Duration::from_secs(3);
+/// What the client writes in 20 s. A snapshot that lacks no more of its disk's writes may go unnoticed.
+const RECENT_WRITES: u32 = 40;
 
 /// A number is that of a server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -54,8 +56,10 @@ pub enum Kind {
     IsSlow,
     IsFull,
     ReturnsEmpty,
-    /// Returns with the content of an earlier generation, and nobody says so.
+    /// Returns with the content of an earlier generation, which is over a minute old, and nobody says so.
     ReturnsOlder,
+    /// Returns with the content of a minute before the phase, in the same generation, and nobody says so.
+    ReturnsMinuteOld,
     /// Returns with the content of a moment ago, and nobody says so.
     ReturnsSlightlyOlder,
     /// Returns with the content of an earlier generation, and gets new metadata as the manual demands.
@@ -102,6 +106,7 @@ impl Part {
                 IsSlow,
                 ReturnsEmpty,
                 ReturnsOlder,
+                ReturnsMinuteOld,
                 ReturnsSlightlyOlder,
                 ReturnsInvalidated,
             ],
@@ -111,9 +116,15 @@ impl Part {
                 &[Stops, Blinks]
             }
             Part::StoragePath(_) => &[Stops, Blinks, HangsAndReturns, HangsAndFails, IsSlow],
-            Part::SharedStorage => {
-                &[Stops, HangsAndReturns, HangsAndFails, IsSlow, ReturnsEmpty, ReturnsOlder]
-            }
+            Part::SharedStorage => &[
+                Stops,
+                HangsAndReturns,
+                HangsAndFails,
+                IsSlow,
+                ReturnsEmpty,
+                ReturnsOlder,
+                ReturnsMinuteOld,
+            ],
             Part::Arbiter => &[Stops],
             Part::Volume => &[IsFull],
         }
@@ -151,11 +162,18 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The content of both data disks and of the shared disk, at two earlier moments.
+/// The content of both data disks and of the shared disk, at three earlier moments.
 #[derive(Clone, Default)]
 pub struct Snapshots {
     pub older: [Disk; 3],
+    pub minute_old: [Disk; 3],
     pub slightly_older: [Disk; 3],
+}
+
+pub fn take_snapshots() -> [Disk; 3] {
+    world::with(|world| {
+        [&world.hosts[OWNER].disk, &world.hosts[STANDBY].disk, &world.shared.disk].map(Disk::clone)
+    })
 }
 
 /// A fault that has struck. Dropping it begins the repair.
@@ -219,14 +237,18 @@ impl Fault {
             Part::SharedStorage => 2,
             _ => return None,
         };
-        let restore = |disks: &[Disk; 3]| Disk { is_restored: true, ..disks[at].clone() };
-        let older = restore(&snapshots.older);
+        let written = take_snapshots()[at].content.written;
+        let restore = |disks: &[Disk; 3]| Disk {
+            is_recent_snapshot: disks[at].content.count_missing(written) <= RECENT_WRITES,
+            ..disks[at].clone()
+        };
         match self.kind {
             Kind::ReturnsEmpty => Some(Disk::default()),
-            Kind::ReturnsOlder => Some(older),
+            Kind::ReturnsOlder => Some(restore(&snapshots.older)),
+            Kind::ReturnsMinuteOld => Some(restore(&snapshots.minute_old)),
             Kind::ReturnsSlightlyOlder => Some(restore(&snapshots.slightly_older)),
             Kind::ReturnsInvalidated => {
-                Some(Disk { metadata: Some(Metadata::default()), is_restored: false, ..older })
+                Some(Disk { metadata: Some(Metadata::default()), ..snapshots.older[at].clone() })
             }
             _ => None,
         }
@@ -323,7 +345,7 @@ impl World {
     fn replace_disk(&mut self, part: Part, disk: Disk, generation: Option<u64>) {
         let has_generation =
             generation.is_none_or(|it| disk.content.stamp.is_some_and(|stamp| stamp.covers(it)));
-        self.oracles.is_restore_undetectable |= disk.is_restored && has_generation;
+        self.oracles.is_restore_undetectable |= disk.is_recent_snapshot && has_generation;
         if let Part::DataDisk(host) = part {
             self.remove_disk_from_drbd(host);
             self.hosts[host].disk = disk;

@@ -61,10 +61,8 @@ pub struct Oracles {
     pub is_data_lost: bool,
     /// A fault has destroyed the last copy that was known to be complete, so the service need not return.
     pub may_need_force: bool,
-    /// A disk was restored within the log's generation, which cannot always be detected.
+    /// A disk was restored from a snapshot of its last seconds, and no generation can show that.
     pub is_restore_undetectable: bool,
-    /// DRBD has connected a restored disk, and has not copied all blocks to it.
-    pub is_restored_disk_trusted: bool,
     /// A tighter limit than [`OUTAGE_LIMIT`].
     pub pause_limit: Option<Duration>,
     pub last_response_at: Duration,

@@ -8,7 +8,7 @@ use holdfast_machine::command::{ClusterCommand, Command, VolumeStep};
 use holdfast_machine::state::{CopyStatus, MovingVolume};
 
 use crate::case::{Case, Phase, Timing};
-use crate::faults::{ActiveFault, Condition, Effect, Fault, Kind, Part, Snapshots};
+use crate::faults::{ActiveFault, Condition, Effect, Fault, Kind, Part, Snapshots, take_snapshots};
 use crate::kernel::Disk;
 use crate::kernel::content::Write;
 use crate::oracles::{OUTAGE_LIMIT, Oracle, Violation};
@@ -31,6 +31,8 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 /// How long a cluster must have had a standby, and have taken no step, to count as recovered.
 const QUIET_TIME: Duration = Duration::from_millis(1250);
 const REBOOT_TIME: Duration = Duration::from_secs(3);
+/// Longer than a request of the client takes on disks that work or fail.
+const REQUEST_TIME: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Default)]
 pub struct Settings {
@@ -47,10 +49,8 @@ pub struct Played {
     pub recovery_steps: usize,
     /// The faults have destroyed the last complete copy.
     pub is_data_lost: bool,
-    /// A disk was restored within the log's generation, so only the oracle of two writers was in force from then on.
+    /// A disk was restored from its last seconds, so only the oracle of two writers was in force from then on.
     pub is_restore_undetectable: bool,
-    /// DRBD has connected a restored disk, and has not copied all blocks to it.
-    pub is_restored_disk_trusted: bool,
     /// The log's record at the end.
     pub volume: Option<MovingVolume>,
     pub trace: String,
@@ -74,7 +74,6 @@ pub fn play(case: Case, settings: Settings) -> Played {
         violation: world.oracles.violation.take(),
         is_data_lost: world.oracles.is_data_lost,
         is_restore_undetectable: world.oracles.is_restore_undetectable,
-        is_restored_disk_trusted: world.oracles.is_restored_disk_trusted,
         volume: world.log.volume().cloned(),
         trace: world.trace.take().unwrap_or_default(),
         ..played.take()
@@ -196,14 +195,8 @@ impl World {
     }
 }
 
-fn take_snapshots() -> [Disk; 3] {
-    world::with(|world| {
-        [&world.hosts[OWNER].disk, &world.hosts[STANDBY].disk, &world.shared.disk].map(Disk::clone)
-    })
-}
-
 /// Lets the standby serve one generation, and the owner the next.
-async fn start_cluster() -> Snapshots {
+async fn start_cluster(case: Case) -> Snapshots {
     [STANDBY, OWNER].into_iter().for_each(server::apply_power);
     wait_for_recovery().await;
     if world::with(|world| world.hosts[STANDBY].file_system.is_none()) {
@@ -213,9 +206,15 @@ async fn start_cluster() -> Snapshots {
     let older = take_snapshots();
     request_move(OWNER);
     wait_for_recovery().await;
+    let minute_old = take_snapshots();
+    // Other cases are spared the time.
+    if case.faults().any(|fault| matches!(fault.kind, Kind::ReturnsOlder | Kind::ReturnsMinuteOld))
+    {
+        sleep(Duration::from_mins(1)).await;
+    }
     let slightly_older = take_snapshots();
     sleep(Duration::from_secs(1)).await;
-    Snapshots { older, slightly_older }
+    Snapshots { older, minute_old, slightly_older }
 }
 
 /// Returns when the phase has taken its first step.
@@ -273,9 +272,10 @@ fn pause_limit(fault: Fault) -> Duration {
 async fn direct(case: Case, played: Rc<RefCell<Played>>) {
     let snapshots = match case.phase {
         Phase::Founding | Phase::Updating => {
-            Snapshots { older: take_snapshots(), slightly_older: take_snapshots() }
+            let disks = take_snapshots();
+            Snapshots { older: disks.clone(), minute_old: disks.clone(), slightly_older: disks }
         }
-        _ => start_cluster().await,
+        _ => start_cluster(case).await,
     };
     world::with(|world| {
         // The start is the same in every case.
@@ -289,6 +289,9 @@ async fn direct(case: Case, played: Rc<RefCell<Played>>) {
     enter(case.phase).await;
     if let Some((step, fault)) = case.first {
         wait_for_steps(step).await;
+        if let Some((Timing::Write(ticks), _)) = case.second {
+            sleep(TICK * ticks as u32).await;
+        }
         let steps_before = steps();
         let first = fault.strike(&snapshots);
         match case.second {
@@ -306,11 +309,18 @@ async fn direct(case: Case, played: Rc<RefCell<Played>>) {
     played.borrow_mut().recovery_steps = steps() - steps_before;
 }
 
+async fn write_at_once() {
+    world::with(|world| world.is_client_hurried = true);
+    world::announce_change();
+    sleep(REQUEST_TIME).await;
+}
+
 /// Both faults are being repaired when this returns.
 async fn add_second_fault(first: ActiveFault, timing: Timing, fault: Fault, snapshots: &Snapshots) {
     let mut active = vec![first];
     match timing {
         Timing::Reaction(step) => wait_for_steps(step).await,
+        Timing::Write(_) => write_at_once().await,
         Timing::Rest | Timing::Nested => hold(FAULT_TIME).await,
         Timing::Repair(step) => {
             hold(FAULT_TIME).await;
@@ -319,9 +329,15 @@ async fn add_second_fault(first: ActiveFault, timing: Timing, fault: Fault, snap
         }
     }
     active.push(fault.strike(snapshots));
+    // DRBD notices a failed disk only by a request.
+    if let Timing::Write(_) = timing {
+        write_at_once().await;
+    }
     hold(FAULT_TIME).await;
     // The order of the repairs alternates with the step, so that both orders meet each part of a reaction.
-    if timing == Timing::Nested || matches!(timing, Timing::Reaction(step) if step % 2 == 1) {
+    if timing == Timing::Nested
+        || matches!(timing, Timing::Reaction(step) | Timing::Write(step) if step % 2 == 1)
+    {
         active.reverse();
     }
     if active.len() == 2 {

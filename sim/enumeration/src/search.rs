@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use crate::case::{Case, Phase, Timing};
-use crate::faults::Fault;
+use crate::faults::{Fault, Part};
 use crate::play::{Played, Settings, play};
 use crate::world::DeviceType;
 
 /// A reaction with more steps is a retry loop, whose later rounds add nothing.
 const STEPS_MAX: usize = 24;
+const TICKS_PER_INSPECTION: usize = 4;
 const PROGRESS_INTERVAL: usize = 10_000;
 
 /// Which part of the cases is played.
@@ -22,6 +23,14 @@ pub struct Coverage {
     pub single_stride: usize,
     /// One in so many pairs is played.
     pub pair_stride: usize,
+    /// Only the disks below DRBD have faults.
+    pub is_disks_only: bool,
+}
+
+impl Coverage {
+    fn includes(self, case: &Case) -> bool {
+        !self.is_disks_only || case.faults().all(|fault| matches!(fault.part, Part::DataDisk(_)))
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -85,7 +94,8 @@ impl Search {
         let singles = results.iter().flat_map(|(case, played)| singles(*case, played, coverage));
         let singles = self.play_all(singles.collect());
         let by_fault = singles.chunk_by(|(a, _), (b, _)| a.faults().eq(b.faults()));
-        let pairs = self.play_all(by_fault.flat_map(pairs).step_by(coverage.pair_stride).collect());
+        let pairs = by_fault.flat_map(pairs).filter(|case| coverage.includes(case));
+        let pairs = self.play_all(pairs.step_by(coverage.pair_stride).collect());
         results.extend(singles.into_iter().chain(pairs));
         results
     }
@@ -98,13 +108,14 @@ fn singles(phase: Case, played: &Played, coverage: Coverage) -> Vec<Case> {
         let steps = (number % stride..step_count).step_by(stride);
         steps.map(move |step| Case { first: Some((step, fault)), ..phase })
     };
-    Fault::all(phase.device_type).into_iter().enumerate().flat_map(of_fault).collect()
+    let cases = Fault::all(phase.device_type).into_iter().enumerate().flat_map(of_fault);
+    cases.filter(|case| coverage.includes(case)).collect()
 }
 
 /// Adds each second fault to the cases of one first fault in one phase.
 ///
 /// While the cluster serves, the second fault strikes at every step. The other phases have many steps for the first fault
-/// already, so there each pair gets three combinations of steps, which differ from pair to pair.
+/// already, so there each pair gets one of each kind of timing, at steps that differ from pair to pair.
 fn pairs(singles: &[(Case, Played)]) -> Vec<Case> {
     let (Case { device_type, phase, .. }, _) = singles[0];
     let mut cases = Vec::new();
@@ -112,7 +123,15 @@ fn pairs(singles: &[(Case, Played)]) -> Vec<Case> {
         let (single, played) = &singles[number % singles.len()];
         let reaction = (0..=played.reaction_steps.min(STEPS_MAX)).map(Timing::Reaction);
         let repair = (1..=played.recovery_steps.min(STEPS_MAX)).map(Timing::Repair);
-        let groups = [reaction.collect(), vec![Timing::Rest, Timing::Nested], repair.collect()];
+        // Only a failed disk lets a write complete on one copy without a word to the log.
+        let is_disk = single.faults().any(|first| matches!(first.part, Part::DataDisk(_)));
+        let write = (0..TICKS_PER_INSPECTION).filter(|_| is_disk).map(Timing::Write);
+        let groups = [
+            reaction.collect(),
+            vec![Timing::Rest, Timing::Nested],
+            repair.collect(),
+            write.collect(),
+        ];
         for timings in groups.iter().filter(|timings: &&Vec<Timing>| !timings.is_empty()) {
             let chosen = match phase {
                 Phase::Serving => &timings[..],

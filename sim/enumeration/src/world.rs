@@ -38,6 +38,8 @@ pub struct World {
     /// What is wrong now. A part can have several conditions.
     pub conditions: Vec<(Part, Condition)>,
     pub oracles: Oracles,
+    /// The client sends its next request at once.
+    pub is_client_hurried: bool,
     pub disabled_rule: Option<Rule>,
     /// How many changes the hosts and the log have made. Faults strike between them.
     pub steps: usize,
@@ -61,6 +63,7 @@ pub fn create(device_type: DeviceType, disabled_rule: Option<Rule>, is_traced: b
         log: Log::new(),
         conditions: Vec::new(),
         oracles: Oracles::default(),
+        is_client_hurried: false,
         disabled_rule,
         steps: 0,
         last_step_at: Duration::ZERO,

@@ -40,8 +40,8 @@ pub struct Disk {
     pub metadata: Option<Metadata>,
     /// The newest mount that has written to this disk.
     pub last_writer: MountId,
-    /// The disk comes from a snapshot, and has not been overwritten as a whole since.
-    pub is_restored: bool,
+    /// The disk comes from a snapshot of its last seconds, and has not been overwritten as a whole since.
+    pub is_recent_snapshot: bool,
 }
 
 /// Mounts of all hosts are numbered in the order in which they begin.

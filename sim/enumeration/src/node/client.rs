@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_keeper::ports::{Log, Storage};
+use holdfast_machine::state::MovingVolume;
 
 use super::Node;
 use super::volume::system_call;
@@ -13,14 +14,20 @@ use crate::kernel::content::Write;
 use crate::kernel::mounts::Reference;
 use crate::rules::Rule;
 use crate::runtime::now;
-use crate::runtime::time::sleep;
-use crate::world::{self, VOLUME};
+use crate::runtime::time::timeout;
+use crate::world::{self, VOLUME, World};
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(node: Arc<Node>) {
+    let is_server = |volume: &MovingVolume| volume.server() == Some(node.incarnation.node);
     loop {
-        sleep(REQUEST_INTERVAL).await;
+        let is_hurried = |world: &mut World| {
+            world.is_client_hurried && world.log.volume().is_some_and(is_server)
+        };
+        if timeout(REQUEST_INTERVAL, world::until(is_hurried)).await.is_ok() {
+            world::with(|world| world.is_client_hurried = false);
+        }
         // A request without a response is sent again.
         request(&node).await;
     }

@@ -1,7 +1,7 @@
 //! The violations that the product is known to have. No other case may violate an oracle.
 
 use holdfast_enumeration::Oracle::*;
-use holdfast_enumeration::{Case, Fault, Kind, Oracle, Part, Phase, Played};
+use holdfast_enumeration::{Case, Fault, Kind, Oracle, Part, Phase, Played, Timing};
 use holdfast_machine::state::OwnerPhase;
 
 struct KnownFinding {
@@ -16,7 +16,20 @@ const KNOWN_FINDINGS: &[KnownFinding] = &[
     KnownFinding {
         name: "restored-disk-is-trusted",
         oracles: &[StaleData, DestroyedData, IncompleteStandby],
-        concerns: |_, played| played.is_restored_disk_trusted,
+        concerns: |case, _| {
+            use Kind::{ReturnsMinuteOld, ReturnsOlder, ReturnsSlightlyOlder};
+            case.faults().any(|fault| {
+                matches!(fault.kind, ReturnsOlder | ReturnsMinuteOld | ReturnsSlightlyOlder)
+            })
+        },
+    },
+    // If both disks fail before either is reported, the log takes the order of the reports for that of the failures.
+    KnownFinding {
+        name: "first-failed-disk-passes-for-current",
+        oracles: &[StaleData, DestroyedData],
+        concerns: |case, _| {
+            matches!(case.second, Some((Timing::Write(_), Fault { part: Part::DataDisk(_), .. })))
+        },
     },
     // Before the first server, the log knows no generation. If the newer copy is lost then, DRBD fills its replacement from
     // the stale one, and the two confirm each other.

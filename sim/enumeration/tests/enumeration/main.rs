@@ -2,6 +2,7 @@
 //!
 //! - unset: every single fault in every phase, and a slice of the pairs;
 //! - `all`: everything;
+//! - `disks/N`: only faults of DRBD's disks: each alone at every step, and one in N of their pairs;
 //! - two numbers, such as `1/50`: single faults at every so many steps, and one in so many pairs;
 //! - cases, as a failure prints them, separated by commas: only these, with their traces.
 //!
@@ -16,7 +17,7 @@ use std::sync::RwLock;
 use holdfast_enumeration::{Case, Coverage, Played, Search, Settings, play};
 use holdfast_machine::inconsistency;
 
-const SLICE: Coverage = Coverage { single_stride: 8, pair_stride: 499 };
+const SLICE: Coverage = Coverage { single_stride: 8, pair_stride: 499, is_disks_only: false };
 const FAILURES_SHOWN: usize = 60;
 
 /// A planted bug and the count of inconsistencies affect the whole process, so their tests run alone.
@@ -31,10 +32,16 @@ fn no_fault_and_no_pair_of_faults_violates_an_oracle() {
         Search { settings: Settings { disabled_rule: rules::disable_chosen(), is_traced: false } };
     let results = match choice.as_deref().map(|text| (text, text.split_once('/'))) {
         None => search.run(SLICE),
-        Some(("all", _)) => search.run(Coverage { single_stride: 1, pair_stride: 1 }),
+        Some(("all", _)) => search.run(Coverage { single_stride: 1, pair_stride: 1, ..SLICE }),
+        Some((_, Some(("disks", pairs)))) => search.run(Coverage {
+            single_stride: 1,
+            pair_stride: pairs.parse().unwrap(),
+            is_disks_only: true,
+        }),
         Some((_, Some((singles, pairs)))) => search.run(Coverage {
             single_stride: singles.parse().unwrap(),
             pair_stride: pairs.parse().unwrap(),
+            ..SLICE
         }),
         Some((cases, None)) => {
             cases.split(',').map(|it| show(it.parse().unwrap(), search.settings)).collect()
@@ -103,7 +110,7 @@ fn print_counts(results: &[(Case, Played)]) {
         results.iter().filter(|(case, played)| test(case, played)).count()
     };
     println!(
-        "{} single faults and {} pairs. {} cases destroy the last copy, and {} restore a disk within its generation",
+        "{} single faults and {} pairs. {} cases destroy the last copy, and {} restore a disk from its last seconds",
         count(&|case, _| case.faults().count() == 1),
         count(&|case, _| case.faults().count() == 2),
         count(&|_, played| played.is_data_lost),

@@ -158,8 +158,9 @@ impl World {
         if let Some((source, is_full)) = resync {
             self.start_resync(source, is_full);
         }
-        let is_restored = |it: &Server| it.disk.is_restored;
-        self.oracles.is_restored_disk_trusted |=
+        // DRBD copies only the blocks of its bitmap to the snapshot, and the generation is among them.
+        let is_restored = |server: &Server| server.disk.is_recent_snapshot;
+        self.oracles.is_restore_undetectable |=
             self.hosts.iter().any(is_restored) && (0..2).all(|host| self.resource(host).has_disk());
         (0..2).for_each(|host| self.write_metadata(host));
         Ok(())
@@ -218,7 +219,7 @@ impl World {
         let blocks = if is_full { Blocks::ALL } else { known };
         (0..2).for_each(|host| self.metadata(host).out_of_sync = blocks);
         self.hosts[target].disk.last_writer = self.hosts[source].disk.last_writer;
-        self.hosts[target].disk.is_restored &= blocks != Blocks::ALL;
+        self.hosts[target].disk.is_recent_snapshot &= blocks != Blocks::ALL;
         let sync_uuid = Some(self.new_number());
         self.metadata(source).uuids.replace_bitmap(sync_uuid);
         let uuids = &mut self.metadata(target).uuids;
