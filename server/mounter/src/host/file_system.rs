@@ -8,7 +8,7 @@ use std::path::Path;
 
 use holdfast_device::{AttachError, DeviceError};
 use holdfast_system::evictable_lock::EvictableLock;
-use rustix::fs::OFlags;
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, MountFlags, UnmountFlags};
 
@@ -33,6 +33,8 @@ const FLAG_OPTIONS: [(MountFlags, &str, &str); 12] = [
 /// The options that mount(8) does not pass to the kernel.
 const FSTAB_OPTIONS: [&str; 7] = ["", "defaults", "auto", "noauto", "nofail", "nouser", "_netdev"];
 const ABSENT_ATTRIBUTE: &str = "user.holdfast.probe";
+/// A regular file that every volume has, once a node has served it.
+const ID_FILE: &str = ".holdfast/volume";
 const KERNEL_LOG: &str = "/dev/kmsg";
 const KERNEL_MESSAGES_MAX: usize = 4;
 /// The programs of a cancelled scrub or backup get this many rounds of [`retry_briefly`] to exit.
@@ -113,6 +115,7 @@ impl FileSystems for LocalHost {
                 rustix::fs::removexattr(path, ABSENT_ATTRIBUTE)
             }
             "ext4" => rustix::fs::getxattr(path, ABSENT_ATTRIBUTE, &mut [0_u8; 0]).map(drop),
+            "btrfs" => open_id_file(path),
             // XFS fails even this after a shutdown.
             _ => rustix::fs::stat(path).map(drop),
         };
@@ -223,6 +226,17 @@ fn messages_about(records: &str, device_name: &str, fs_type: &str) -> String {
         messages.filter(|text| text.contains(&of_device) || text.starts_with(&of_options));
     let quoted: Vec<&str> = relevant.take(KERNEL_MESSAGES_MAX).collect();
     if quoted.is_empty() { "none".to_owned() } else { quoted.join("; ") }
+}
+
+/// A btrfs that has shut down stays writable in the mount table, but opens no regular file.
+fn open_id_file(mount_point: &Path) -> Result<(), Errno> {
+    // The node's user could replace the file, and a lookup on the disk could wait for suspended I/O.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let resolve = ResolveFlags::NO_SYMLINKS | ResolveFlags::CACHED;
+    match rustix::fs::openat2(CWD, mount_point.join(ID_FILE), flags, Mode::empty(), resolve) {
+        Err(Errno::IO) => Err(Errno::IO),
+        _ => rustix::fs::stat(mount_point).map(drop),
+    }
 }
 
 /// Also true if the counter cannot be read.

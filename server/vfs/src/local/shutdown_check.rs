@@ -6,10 +6,11 @@
 
 use std::os::fd::BorrowedFd;
 
-use rustix::fs::StatVfsMountFlags;
+use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 
 use super::volume::{BTRFS_MAGIC, EXT4_MAGIC, XFS_MAGIC, has_file_system_type};
+use super::volume_id_file::ID_FILE_NAME;
 
 /// An attribute that no file has.
 const ABSENT_ATTRIBUTE: &str = "user.holdfast.absent";
@@ -29,7 +30,8 @@ impl ShutdownCheck {
         found.map(|(_, check)| check)
     }
 
-    /// Fails if the file system has noticed its failure. Returns at once, even if the file system is frozen.
+    /// Fails if the file system has noticed its failure. Returns at once, even if the file system is frozen. `dir` is the
+    /// staging directory.
     pub(super) fn check_state(self, dir: BorrowedFd<'_>) -> Result<(), Errno> {
         match self {
             ShutdownCheck::Xfs => rustix::fs::fstat(dir).map(drop),
@@ -37,7 +39,7 @@ impl ShutdownCheck {
                 let read = rustix::fs::fgetxattr(dir, ABSENT_ATTRIBUTE, &mut [0u8; 0]);
                 ignore_absence(read.map(drop)).and_then(|()| require_writable(dir))
             }
-            ShutdownCheck::Btrfs => require_writable(dir),
+            ShutdownCheck::Btrfs => require_writable(dir).and_then(|()| open_id_file(dir)),
         }
     }
 
@@ -53,6 +55,16 @@ impl ShutdownCheck {
 
 fn ignore_absence(result: Result<(), Errno>) -> Result<(), Errno> {
     result.or_else(|errno| if errno == Errno::NODATA { Ok(()) } else { Err(errno) })
+}
+
+/// In Linux 7.3, a btrfs can shut down without turning read-only. It then opens no regular file. Any other error says nothing
+/// about the file system: a new volume has no id file yet.
+fn open_id_file(staging: BorrowedFd<'_>) -> Result<(), Errno> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    match rustix::fs::openat(staging, ID_FILE_NAME, flags, Mode::empty()) {
+        Err(Errno::IO) => Err(Errno::IO),
+        _ => Ok(()),
+    }
 }
 
 fn require_writable(dir: BorrowedFd<'_>) -> Result<(), Errno> {

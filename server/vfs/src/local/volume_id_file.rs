@@ -28,7 +28,7 @@ use crate::FileKind;
 use crate::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
 
 /// Name of the volume id file in the staging directory.
-const ID_FILE_NAME: &str = "volume";
+pub(super) const ID_FILE_NAME: &str = "volume";
 const ID_FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR).union(Mode::RGRP).union(Mode::ROTH);
 
 /// Attribute of the root that records the choice of [`FileIdScheme::Inode`] for nodes that open the volume before it
