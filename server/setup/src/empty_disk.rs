@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
@@ -14,6 +15,8 @@ use serde::Deserialize;
 const STABLE_NAMES: &str = "/dev/disk/by-id";
 /// mkfs.xfs takes no less than 300 MiB.
 const BYTES_MIN: u64 = 384 << 20;
+const SAMPLE_BYTES: usize = 1 << 20;
+const SAMPLE_COUNT: u64 = 64;
 
 /// A block device, as `lsblk` describes it.
 #[derive(Deserialize)]
@@ -105,6 +108,29 @@ impl Disk {
             json => serde_json::from_str(json).context("wipefs")?,
         };
         Ok(listing.signatures)
+    }
+
+    /// A warning if samples show data, although the disk has no signature. A disk that was wiped on purpose looks the same as one
+    /// with plain dm-crypt, so the administrator decides.
+    pub fn content_warning(&self) -> anyhow::Result<Option<String>> {
+        let unreadable = |error| anyhow!("{self} cannot be read: {error}");
+        let disk = fs::File::open(&self.path).map_err(unreadable)?;
+        let last_offset = self.size.saturating_sub(SAMPLE_BYTES as u64);
+        let mut sample = vec![0; SAMPLE_BYTES];
+        // Erased flash memory can read as ones.
+        let erased = [0, u8::MAX].map(|byte| vec![byte; SAMPLE_BYTES]);
+        for index in 0..SAMPLE_COUNT {
+            let offset = last_offset / (SAMPLE_COUNT - 1) * index;
+            disk.read_exact_at(&mut sample, offset).map_err(unreadable)?;
+            if !erased.contains(&sample) {
+                return Ok(Some(format!(
+                    "{} is NOT BLANK: it has data without a known signature, such as that of plain dm-crypt or of a wiped \
+                     file system",
+                    self.path
+                )));
+            }
+        }
+        Ok(None)
     }
 
     /// Fails if the disk has a signature for which `is_own` is false.

@@ -68,6 +68,9 @@ pub async fn run(arguments: &ReplaceDiskArguments) -> CommandResult {
     if !is_formatted {
         check_disk(&mut client, id, &resource, &disk).await?;
         let volume = check_other_copy(&mut client, id, config.id.0).await?;
+        if let Some(warning) = disk.content_warning()? {
+            println!("{warning}.");
+        }
         confirm(
             &format!(
                 "This will FORMAT {disk}, and fill it with volume {id} from the other server."

@@ -25,6 +25,7 @@ pub struct MirrorHalf {
     pub stable_path: String,
     /// An interrupted run has begun with this disk.
     is_resumed: bool,
+    content_warning: Option<String>,
     /// The first host creates the file system.
     is_first: bool,
     /// The volume exists already, and DRBD fills this copy from the other one.
@@ -52,7 +53,8 @@ impl MirrorHalf {
         };
         let disk = Disk::at(&path)?;
         let stable_path = disk.stable_path();
-        let half = MirrorHalf {
+        let mut half = MirrorHalf {
+            content_warning: None,
             ends: mirror_ends(&record.plan, record.node)?,
             is_resumed: record.disk.as_ref() == Some(&stable_path),
             uuid: record.plan.cluster_id().to_string(),
@@ -63,6 +65,9 @@ impl MirrorHalf {
             is_late: record.joins_later,
         };
         half.check(record.disk.is_some())?;
+        if !half.is_resumed {
+            half.content_warning = half.disk.content_warning()?;
+        }
         Ok(Some(half))
     }
 
@@ -95,11 +100,13 @@ impl MirrorHalf {
 
     /// The lines for the list of what Holdfast will do.
     pub fn describe(&self) -> String {
+        let warning = self.content_warning.as_ref().map(|warning| format!(". {warning}"));
         format!(
-            "  - FORMAT {} as one copy of a mirror with {}\n  \
+            "  - FORMAT {} as one copy of a mirror with {}{}\n  \
              - write {}; the two servers need TCP port {MIRROR_PORT} for it\n",
             self.disk,
             self.plan.file_system.name(),
+            warning.unwrap_or_default(),
             RESOURCE.file().display()
         )
     }

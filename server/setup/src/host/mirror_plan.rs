@@ -103,8 +103,13 @@ impl MirrorPlan {
 /// Asks for an empty disk of this host. None without a terminal.
 pub fn ask_for_disk() -> anyhow::Result<Option<String>> {
     let empty = Disk::find_empty()?;
-    let listing: String = empty.iter().map(|disk| format!("  {disk}\n")).collect();
-    let proposal = empty.first().filter(|_| empty.len() == 1).map(Disk::path);
+    let mut listing = String::new();
+    let mut proposal = empty.first().filter(|_| empty.len() == 1).map(Disk::path);
+    for disk in &empty {
+        let is_blank = disk.content_warning()?.is_none();
+        listing += &format!("  {disk}{}\n", if is_blank { "" } else { ", NOT BLANK" });
+        proposal = proposal.filter(|_| is_blank);
+    }
     let question = format!("{listing}Empty disk of this host, which will be formatted");
     ask(&question, proposal, |path| {
         let disk = Disk::at(path)?;
