@@ -10,7 +10,7 @@ use std::path::Path;
 use holdfast_device::DeviceError;
 
 use super::{DrbdResource, MirrorEnds, RESOURCE_DIRECTORY, file_error, run};
-use crate::driver::drbd::{PACKAGE, Version, loaded_version};
+use crate::driver::drbd::{LoadedModule, PACKAGE};
 use crate::host::{LocalHost, Programs, TOOL_TIME_LIMIT, system_program};
 
 /// The resource that `holdfast setup` creates.
@@ -35,8 +35,8 @@ fn initial_mebibytes(disk_bytes: u64) -> u64 {
 pub fn check_host(is_own: bool) -> Result<(), DeviceError> {
     system_program("drbdmeta", PACKAGE, &[])?;
     LocalHost.run_tool("modprobe", "kmod", &["drbd"], TOOL_TIME_LIMIT)?;
-    let problem = if loaded_version(&LocalHost)? != Some(Version::V8) {
-        "--disk needs the kernel's own DRBD 8.4, and this host has another".to_owned()
+    let problem = if LoadedModule::read(&LocalHost)? != Some(LoadedModule::Drbd8) {
+        "--disk needs DRBD 8.4, and this host has DRBD 9".to_owned()
     } else if !is_own && (has_resource_files()? || Path::new(DEVICE).exists()) {
         format!("this host has a DRBD resource already, in {RESOURCE_DIRECTORY} or as {DEVICE}")
     } else {

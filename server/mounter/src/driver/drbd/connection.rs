@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_device::{CopyPolicy, DeviceError};
 
 use super::status::{Connection, Disk, Status};
-use super::{DrbdDriver, Version, loaded_version};
+use super::{DrbdDriver, LoadedModule, Version, loaded_version};
 use crate::host::{Instant, TOOL_TIME_LIMIT};
 
 /// DRBD 8.4 sometimes stops accepting its peer's connections while it waits for them. It is restarted after this time.
@@ -20,6 +20,8 @@ pub struct History {
     connecting_since: Option<Instant>,
     /// Whether the last connect had `--discard-my-data`. `None` if that was before this helper started.
     discards: Option<bool>,
+    /// DRBD 9 is known not to have the flag `--discard-my-data` of an earlier connect.
+    is_discard_cleared: bool,
     /// How often the resource was found standing alone since it was last connected, while its peer had the newer data.
     refusals: u32,
     /// The copy has been invalidated since the policy became `Overwrite`, so whatever it has now is the peer's.
@@ -116,6 +118,7 @@ impl History {
 
 impl DrbdDriver {
     pub(super) fn follow_policy(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+        self.withdraw_discard(policy)?;
         let Some(status) = self.start_if_needed()? else { return Ok(()) };
         let steps = {
             let mut history = self.history.lock();
@@ -123,6 +126,28 @@ impl DrbdDriver {
             history.plan(&status, policy, self.host.now())
         };
         steps.into_iter().try_for_each(|step| self.carry_out(step, &status))
+    }
+
+    /// DRBD 9 keeps `--discard-my-data` over a disconnect and a connect without it. Only a promotion, a comparison of the two
+    /// disks' generations, or the end of the resource clears the flag.
+    fn withdraw_discard(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+        if self.history.lock().is_discard_cleared
+            || LoadedModule::read(self.host)? == Some(LoadedModule::Drbd8)
+        {
+            return Ok(());
+        }
+        if let Some(status) = self.status()?
+            && !status.is_primary
+            && !status.has_compared_generations()
+        {
+            // A connected secondary may have the only disk of its primary.
+            if policy == CopyPolicy::Discard || status.connection == Connection::Connected {
+                return Ok(());
+            }
+            self.take_down()?;
+        }
+        self.history.lock().is_discard_cleared = true;
+        Ok(())
     }
 
     fn carry_out(&self, step: Step, status: &Status) -> Result<(), DeviceError> {
@@ -147,6 +172,7 @@ impl DrbdDriver {
                 arguments.push(resource);
                 self.history.lock().is_kept_apart = false;
                 // A command that fails may still have taken effect.
+                self.history.lock().is_discard_cleared &= !discards;
                 self.history.lock().discards = discards.then_some(true);
                 self.drbdadm(&arguments)?;
                 *self.peer_timeout_checked_at.lock() = None;
@@ -179,7 +205,7 @@ impl DrbdDriver {
 
     /// Does what `drbdadm up` does, except that it does not connect.
     fn bring_up(&self) -> Result<Status, DeviceError> {
-        if loaded_version(self.host)?.is_none() {
+        if LoadedModule::read(self.host)?.is_none() {
             self.host.run_tool("modprobe", "kmod", &["drbd"], TOOL_TIME_LIMIT)?;
         }
         // The disk comes last, so that a resource with a disk is complete.

@@ -11,6 +11,7 @@ mod peer_timeout;
 mod proc_file;
 mod progress;
 mod status;
+mod version;
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +22,8 @@ use self::backing_disk::BackingDisk;
 use self::configuration::Configuration;
 use self::connection::History;
 use self::status::{Connection, Disk, Promotion, Status};
-use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
+pub use self::version::{LoadedModule, Version, loaded_version};
+use super::{AttachContext, Claim, ComparisonState, Driver, Hold, Observation, Survey};
 use crate::FenceTest;
 use crate::host::{Host, Instant, Program, TOOL_TIME_LIMIT, retry_briefly};
 
@@ -34,18 +36,6 @@ pub const PACKAGE: &str = "drbd-utils";
 const VERSION_FILE: &str = "/proc/drbd";
 /// The program through which the kernel runs handlers.
 const USERMODE_HELPER_FILE: &str = "/sys/module/drbd/parameters/usermode_helper";
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Version {
-    V8,
-    V9,
-}
-
-/// Returns `None` if the kernel module is not loaded.
-pub fn loaded_version(host: &dyn Host) -> Result<Option<Version>, DeviceError> {
-    let Some(text) = host.read_file(Path::new(VERSION_FILE))? else { return Ok(None) };
-    Ok(Some(if text.starts_with("version: 8.") { Version::V8 } else { Version::V9 }))
-}
 
 /// drbdadm quotes the command lines that have failed. A secret can contain anything, so all that follows it is dropped.
 fn without_secret(message: &str) -> String {
@@ -92,7 +82,7 @@ impl DrbdDriver {
 
     /// Returns `None` if the resource is down.
     fn status(&self) -> Result<Option<Status>, DeviceError> {
-        if loaded_version(self.host)?.is_none() {
+        if LoadedModule::read(self.host)?.is_none() {
             return Ok(None);
         }
         let events = self.drbdsetup(&["events2", "--now", &self.resource])?;

@@ -133,6 +133,12 @@ impl Status {
             && matches!(self.replication, Replication::Established | Replication::SyncSource)
     }
 
+    /// True once DRBD has decided which of two connected disks is newer.
+    pub fn has_compared_generations(&self) -> bool {
+        let is_present = |disk| !matches!(disk, Disk::Missing | Disk::Unknown);
+        self.replication != Replication::Off && is_present(self.disk) && is_present(self.peer_disk)
+    }
+
     pub fn copies(&self) -> CopyState {
         // The log takes `LocalBehind` as evidence of missed writes, and no write reaches the peer through this host now.
         if self.is_cut_off() {
