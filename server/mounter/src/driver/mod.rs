@@ -4,6 +4,7 @@ mod commands;
 pub mod drbd;
 mod reservation;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::{
@@ -55,6 +56,20 @@ pub struct Observation {
     pub copies: Option<CopyState>,
     pub is_confirmed_by_peer: bool,
     pub size_bytes: Option<u64>,
+}
+
+/// Where a comparison of the two copies stands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ComparisonState {
+    /// Both copies are up to date. The next resynchronization copies the marked blocks, in whichever direction it goes.
+    Idle {
+        marked_bytes: u64,
+    },
+    Running,
+    /// The peer is being filled from this copy.
+    Resynchronizing,
+    /// The device has no peer, or one of the copies is behind.
+    Apart,
 }
 
 /// What `holdfast config check` learns about a device.
@@ -126,6 +141,20 @@ pub trait Driver: Send + Sync {
     fn release(&self, epoch: Option<u64>, mode: DetachMode) -> Result<(), DeviceError>;
 
     fn reconnect(&self, _policy: CopyPolicy) -> Result<(), DeviceError> {
+        Ok(())
+    }
+
+    fn comparison_state(&self) -> Result<ComparisonState, DeviceError> {
+        Ok(ComparisonState::Apart)
+    }
+
+    /// Begins to compare a range of the two copies. A comparison that is running ends at the end of this range instead.
+    fn compare(&self, _bytes: Range<u64>) -> Result<(), DeviceError> {
+        Ok(())
+    }
+
+    /// Has the marked blocks copied to the peer. The repair needs the node and the log, and this call does not wait for it.
+    fn overwrite_differences(&self) -> Result<(), DeviceError> {
         Ok(())
     }
 

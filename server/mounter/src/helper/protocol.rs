@@ -30,6 +30,12 @@ pub enum Request {
     TestFencePeer {
         resource: String,
     },
+    /// From a scrub, which has found the copy of this epoch's mount intact. The reply is a `SliceOutcome`.
+    CompareSlice {
+        id: u64,
+        epoch: u64,
+        offset: u64,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

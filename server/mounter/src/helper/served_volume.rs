@@ -34,8 +34,9 @@ impl ServedVolume {
             node_pid: parking_lot::Mutex::default(),
         });
         tasks.spawn(served.clone().repeat(Volume::end_stuck_suspension, Effect::MayDetach));
-        let harmless: [Duty; 3] = [
+        let harmless: [Duty; 4] = [
             Volume::tune_device,
+            Volume::finish_comparison,
             |volume| {
                 volume.review_if_due();
                 Ok(())

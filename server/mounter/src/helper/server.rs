@@ -162,12 +162,18 @@ impl Helper {
         };
         match timeout(REQUEST_TIME_LIMIT, protocol::receive(&mut *stream)).await?? {
             Request::Volume { id, operation } => self.operate(stream, id, operation).await,
-            _ if user != 0 => Err(io::Error::other("only root may act as DRBD's handler")),
+            _ if user != 0 => {
+                Err(io::Error::other("only root may act as DRBD's handler or as a scrub"))
+            }
             Request::FencePeer { resource } => {
                 reply_unless_closed(stream, self.fence_peer(&resource)).await
             }
             Request::TestFencePeer { resource } => {
                 protocol::send(stream, &self.volume_of_resource(&resource).map(drop)).await
+            }
+            Request::CompareSlice { id, epoch, offset } => {
+                let compare = move |volume: &Volume| volume.compare_slice(epoch, offset);
+                reply(stream, async { self.volume_with_id(id)?.run(compare).await }).await
             }
         }
     }
@@ -178,17 +184,12 @@ impl Helper {
         id: u64,
         operation: Operation,
     ) -> io::Result<()> {
-        let Some(served) = self.volumes.iter().find(|served| served.volume.id() == id) else {
-            let error = DeviceError(format!(
-                "The mount helper has no device for volume {id}. After a change of the configuration, run `systemctl \
-                 restart holdfast-mount`."
-            ));
-            return match operation {
-                Operation::Attach(_) => {
-                    protocol::send(stream, &Err::<(), _>(AttachError::Device(error))).await
-                }
-                _ => protocol::send(stream, &Err::<(), _>(error)).await,
-            };
+        let served = match (self.volume_with_id(id), operation) {
+            (Ok(served), _) => served,
+            (Err(error), Operation::Attach(_)) => {
+                return protocol::send(stream, &Err::<(), _>(AttachError::Device(error))).await;
+            }
+            (Err(error), _) => return protocol::send(stream, &Err::<(), _>(error)).await,
         };
         let volume = &served.volume;
         if matches!(operation, Operation::Heartbeat | Operation::NextQuery) {
@@ -219,6 +220,15 @@ impl Helper {
             }
             Operation::TestFence => reply(stream, served.run(Volume::test_fence)).await,
         }
+    }
+
+    fn volume_with_id(&self, id: u64) -> Result<&Arc<ServedVolume>, DeviceError> {
+        self.volumes.iter().find(|served| served.volume.id() == id).ok_or_else(|| {
+            DeviceError(format!(
+                "The mount helper has no device for volume {id}. After a change of the configuration, run `systemctl \
+                 restart holdfast-mount`."
+            ))
+        })
     }
 
     fn volume_of_resource(&self, resource: &str) -> Result<&Arc<ServedVolume>, DeviceError> {

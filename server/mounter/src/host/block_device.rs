@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -16,6 +17,7 @@ use super::{
 
 /// The size and alignment of a direct read, which suit every sector size in use.
 pub const BLOCK_BYTES: usize = 4096;
+const REWRITE_BYTES: usize = 8 << 20;
 /// The unit of sizes in sysfs, whatever the device's own sectors are.
 const SYSFS_SECTOR_BYTES: u64 = 512;
 /// Where a device's `stat` counts completed reads, writes, discards and flushes. Other columns also advance while requests wait.
@@ -61,6 +63,10 @@ impl BlockDevices for LocalHost {
 
     fn read_block(&self, path: &Path, offset: u64) -> Result<Vec<u8>, DeviceError> {
         read_directly(path, offset).cannot("read", path)
+    }
+
+    fn rewrite(&self, path: &Path, bytes: Range<u64>) -> Result<(), DeviceError> {
+        rewrite_directly(path, bytes).cannot("rewrite a part of", path)
     }
 
     fn read_superblock(&self, path: &Path) -> Result<Option<Superblock>, DeviceError> {
@@ -126,6 +132,21 @@ fn read_directly(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
     let block = &mut buffer[start..start + BLOCK_BYTES];
     device.read_exact_at(block, offset)?;
     Ok(block.to_vec())
+}
+
+/// Each write is stable by itself, because DRBD does not wait for its peer on a flush without data.
+fn rewrite_directly(path: &Path, bytes: Range<u64>) -> io::Result<()> {
+    let flags = OFlags::RDWR | OFlags::EXCL | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC;
+    let device = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let mut buffer = vec![0; REWRITE_BYTES + BLOCK_BYTES];
+    let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
+    for offset in bytes.clone().step_by(REWRITE_BYTES) {
+        let length = (bytes.end - offset).min(REWRITE_BYTES as u64) as usize;
+        let part = &mut buffer[start..start + length];
+        device.read_exact_at(part, offset)?;
+        device.write_all_at(part, offset)?;
+    }
+    Ok(())
 }
 
 fn read_counters(path: &Path) -> Option<String> {

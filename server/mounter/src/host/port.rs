@@ -1,6 +1,7 @@
 //! The port through which drivers and volumes reach their host. Every call blocks for as long as the system does.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -82,6 +83,8 @@ pub trait BlockDevices {
     fn open_device(&self, path: &Path) -> Result<Box<dyn OpenDevice>, DeviceError>;
     /// Reads 4 KiB past this host's cache.
     fn read_block(&self, path: &Path, offset: u64) -> Result<Vec<u8>, DeviceError>;
+    /// Reads these bytes, and writes them back stably. Fails while a file system has the device.
+    fn rewrite(&self, path: &Path, bytes: Range<u64>) -> Result<(), DeviceError>;
     /// Returns `None` if the device has no XFS, ext4 or Btrfs.
     fn read_superblock(&self, path: &Path) -> Result<Option<Superblock>, DeviceError>;
     /// Succeeds if the device answers a read, even with a reservation conflict.

@@ -61,6 +61,7 @@ impl Volume {
             unmounted?;
         }
         self.check_device_unused(&record)?;
+        self.repair_before_release(&record)?;
         self.release(&record, DetachMode::Orderly)
     }
 

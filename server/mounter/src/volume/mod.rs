@@ -1,6 +1,7 @@
 //! One volume on this host, inside the helper: its driver, its mount, and the record that ties the mount to an epoch.
 
 mod attach;
+mod comparison;
 mod detach;
 mod disk_probe;
 mod queries;
@@ -17,6 +18,7 @@ use holdfast_device::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
+pub use self::comparison::SliceOutcome;
 use self::disk_probe::DiskProbe;
 use self::queries::Queries;
 use self::record::{Record, RecordFile};
@@ -35,7 +37,7 @@ pub struct Volume {
     settings: MovingVolume,
     driver: Box<dyn Driver>,
     pub queries: Queries,
-    /// Held throughout an attach, a detach or a reconnect. The other locks are never held across a call that waits.
+    /// Held throughout an attach, a detach or a reconnect. No other lock that they take is held across a call that waits.
     change: Mutex<()>,
     /// Also held while the epoch of `queries` is withdrawn or checked, so that an abandoned attach cannot complete.
     record: Mutex<RecordFile>,
@@ -50,6 +52,8 @@ pub struct Volume {
     /// The query that the helper has raised in place of DRBD's handler.
     own_query: Mutex<Option<oneshot::Receiver<OwnershipAnswer>>>,
     disk_probe: Mutex<DiskProbe>,
+    /// Held by the thread that follows the comparison of a slice and its repair.
+    comparison: Mutex<()>,
 }
 
 /// The result of an inspection, with what an attach or detach needs beyond the status.
@@ -92,6 +96,7 @@ impl Volume {
             activity: Mutex::new(Activity::new(host.now())),
             own_query: Mutex::new(None),
             disk_probe: Mutex::default(),
+            comparison: Mutex::new(()),
         })
     }
 

@@ -1,5 +1,6 @@
 //! What the helper has attached, in a file that outlives the helper but not a boot.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::{DeviceError, GrantingCluster};
@@ -23,6 +24,9 @@ pub struct Record {
     pub device: Option<PathBuf>,
     /// The device number that the mount table shows for the mount.
     pub mount_device: Option<u64>,
+    /// The bytes that a scrub has begun to compare, until the peer's copy of them is known to equal this host's.
+    #[serde(default)]
+    pub compared_slice: Option<Range<u64>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,7 +41,15 @@ impl Record {
     pub fn new(claim: Option<Claim>, phase: Phase, device: Option<PathBuf>) -> Record {
         let epoch = claim.map(|it| it.epoch);
         let cluster = claim.and_then(|it| it.cluster);
-        Record { epoch, cluster, earlier_claim: None, phase, device, mount_device: None }
+        Record {
+            epoch,
+            cluster,
+            earlier_claim: None,
+            phase,
+            device,
+            mount_device: None,
+            compared_slice: None,
+        }
     }
 
     pub fn claim(&self) -> Option<Claim> {

@@ -84,6 +84,10 @@ impl BlockDevices for ModelHost {
         Ok(system_call(kernel::reach_own_disk)?)
     }
 
+    fn rewrite(&self, _: &Path, _: std::ops::Range<u64>) -> Result<(), DeviceError> {
+        unreachable!("the search runs no scrub")
+    }
+
     /// The model has no cache.
     fn drop_cache(&self, _: &Path) -> Result<(), DeviceError> {
         Ok(())

@@ -4,6 +4,7 @@
 //! fence-peer handler reports the peer as outdated. The handler does that only when the log has confirmed the owner.
 
 mod backing_disk;
+mod comparison;
 pub mod configuration;
 mod connection;
 mod metadata;
@@ -13,6 +14,7 @@ mod progress;
 mod status;
 mod version;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::{CopyPolicy, CopyState, DetachMode, DeviceError, VolumeGrant};
@@ -359,6 +361,19 @@ impl Driver for DrbdDriver {
 
     fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
         self.follow_policy(policy)
+    }
+
+    fn comparison_state(&self) -> Result<ComparisonState, DeviceError> {
+        self.read_comparison_state()
+    }
+
+    fn compare(&self, bytes: Range<u64>) -> Result<(), DeviceError> {
+        self.verify(bytes)
+    }
+
+    /// The primary writes alone for a moment, as after a lost link, and so becomes the source when the node connects it again.
+    fn overwrite_differences(&self) -> Result<(), DeviceError> {
+        self.force_disconnect()
     }
 
     /// The fence-peer handler waits for this, so it must not need drbdsetup under DRBD 8.4. A promotion holds the resource's

@@ -86,15 +86,23 @@ impl Replication {
     }
 }
 
+/// A value in the line of `drbdsetup events2` about one object of a resource.
+pub fn event_field<'e>(
+    events: &'e str,
+    resource: &str,
+    object: &str,
+    key: &str,
+) -> Option<&'e str> {
+    let mut lines = events.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+    let name = format!("name:{resource}");
+    let words = lines.find(|words| words.starts_with(&["exists", object, &name]))?;
+    words.into_iter().find_map(|word| word.strip_prefix(key)?.strip_prefix(':'))
+}
+
 impl Status {
     /// Returns `None` if the resource is down.
     pub fn parse(events: &str, resource: &str) -> Option<Status> {
-        let field = |object: &str, key: &str| {
-            let mut lines = events.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-            let name = format!("name:{resource}");
-            let words = lines.find(|words| words.starts_with(&["exists", object, &name]))?;
-            words.into_iter().find_map(|word| word.strip_prefix(key)?.strip_prefix(':'))
-        };
+        let field = |object, key| event_field(events, resource, object, key);
         let mut suspensions = field("resource", "suspended").unwrap_or("no").split(',');
         Some(Status {
             is_primary: field("resource", "role")? == "Primary",
