@@ -32,7 +32,7 @@ mod peer_responder;
 pub mod policy_values;
 mod privileges;
 mod refusals;
-mod scrub;
+pub mod scrub;
 mod service;
 mod sessions;
 mod settings;

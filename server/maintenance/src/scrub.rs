@@ -8,9 +8,9 @@ use holdfast_admin::pb;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::NodeConfig;
-use holdfast_mounter::MovingVolume;
-use holdfast_mounter::scrub::{self, ScrubOutcome};
+use holdfast_mounter::scrub::{self, Findings, Omission};
 use holdfast_system::input::printable;
+use holdfast_system::schedule;
 use holdfast_terminal::{CommandResult, block_on};
 
 use crate::local_node::{MaintenanceArguments, read_status};
@@ -47,34 +47,67 @@ fn scrub_and_record(
     id: u64,
     announce: impl Fn(&str),
 ) -> anyhow::Result<pb::Scrub> {
-    let read_epoch =
-        || block_on(async { Ok(served_epoch(config, &read_status(config).await?, id)) });
+    let status = block_on(async { Ok(read_status(config).await?) })?;
     let volume = moving_volumes(config).into_iter().find(|volume| volume.id == id);
     let volume = volume.with_context(|| format!("this host has no device of a volume {id}"))?;
-    let epoch = read_epoch()?.with_context(|| {
+    let epoch = served_epoch(config, &status, id).with_context(|| {
         format!("this host does not serve volume {id}: run this on the owner, which `holdfast volume list` shows")
     })?;
-    if !scrub::has_checksums(&volume)? {
+    if scrub::has_checksums(&volume)? != Some(true) {
         bail!("volume {id} is not on btrfs, so no checksum says which of its blocks are right");
     }
     let _lock = state.lock_for_scrub()?;
-    let outcome = scrub::scrub(&volume, announce);
+    let mut findings = Findings::default();
+    let outcome = scrub::scrub(&volume, epoch, &mut findings, announce);
     // Reads fail on a device that was taken away, which says nothing about its blocks.
-    if read_epoch().ok().flatten() != Some(epoch) {
+    let status = block_on(async { Ok(read_status(config).await?) });
+    let Some(status) = status.ok().filter(|status| served_epoch(config, status, id) == Some(epoch))
+    else {
         bail!("the scrub has no result, because this host has not kept volume {id}");
+    };
+    let has_one_host =
+        status.moving_volumes.iter().any(|volume| volume.volume == id && volume.hosts.len() == 1);
+    findings.omission.take_if(|omission| has_one_host && *omission == Omission::NotInSync);
+
+    state.record_scrubs(status.scrubs().into_vec())?;
+    let mut record = state.scrubs().next_record(id, config.id.0, epoch);
+    record.finished_micros = HostClock.wall().as_micros() as u64;
+    record.failure = outcome.err().map(|error| error.0).unwrap_or_default();
+    add_findings(&mut record, findings);
+    state.record_scrubs(vec![record.clone()])?;
+    Ok(record)
+}
+
+fn add_findings(record: &mut pb::Scrub, findings: Findings) {
+    record.damaged_blocks = findings.damaged_blocks.unwrap_or(record.damaged_blocks);
+    record.corrected_blocks = findings.corrected_blocks;
+    let is_complete = record.failure.is_empty() && findings.omission.is_none();
+    // 0 says that the copies are equal, which a part of them does not show.
+    record.repaired_bytes = findings.repaired_bytes.filter(|bytes| is_complete || *bytes > 0);
+    if is_complete && record.damaged_blocks == 0 {
+        record.sound_sequence = record.sequence;
     }
-    let finished_micros = HostClock.wall().as_micros() as u64;
-    let mut result =
-        pb::Scrub { volume: id, node: config.id.0, finished_micros, ..Default::default() };
-    match outcome {
-        Ok(ScrubOutcome::Intact) => {}
-        Ok(ScrubOutcome::Damaged(blocks)) => result.damaged_blocks = blocks,
-        Ok(ScrubOutcome::NotCompared(reason)) => reason.clone_into(&mut result.not_compared),
-        Ok(ScrubOutcome::Compared(bytes)) => result.repaired_bytes = Some(bytes),
-        Err(error) => result.failure = error.0,
-    }
-    state.record_scrub(&result)?;
-    Ok(result)
+    let Some(omission) = findings.omission else { return };
+    record.is_repeated = omission == Omission::NotInSync;
+    let (cause, remedy) = match omission {
+        Omission::NotInSync => {
+            ("they were not in sync".to_owned(), "Wait until the volume has a standby.")
+        }
+        Omission::UncheckedFile(file) => (
+            format!("some files have no checksums, such as {}", printable(&file)),
+            "Copy such files to a directory without the attribute C, and delete them and their snapshots.",
+        ),
+        Omission::Drbd9 => (
+            "that is done only with DRBD 8.4".to_owned(),
+            "Compare them with `drbdadm verify`, and end this warning with scrub_days = 0.",
+        ),
+        Omission::NoAlgorithm => (
+            "the DRBD resource has no verify-alg".to_owned(),
+            "On both servers, add \"verify-alg sha256;\" to the resource's section net, and run `drbdadm adjust all`.",
+        ),
+    };
+    record.not_compared = cause;
+    remedy.clone_into(&mut record.comparison_remedy);
 }
 
 #[derive(Default)]
@@ -92,7 +125,7 @@ impl ScrubScheduler {
         state: &StateDirectory,
         status: &pb::StatusReply,
     ) -> CommandResult {
-        status.latest_scrubs().try_for_each(|scrub| state.record_scrub(scrub))?;
+        state.record_scrubs(status.scrubs().into_vec())?;
         if let Some(finished) = self.running.take_if(|thread| thread.is_finished()) {
             let result = finished.join().unwrap_or_else(|_| Err(anyhow!("a scrub has panicked")));
             let result =
@@ -102,35 +135,46 @@ impl ScrubScheduler {
         if self.running.is_some() || HostClock.boot() < self.retry_at {
             return Ok(());
         }
-        let mut owned = moving_volumes(config);
-        owned.retain(|volume| served_epoch(config, status, volume.id).is_some());
-        for volume in owned {
-            if is_due(config, state, &volume)? {
-                let config = config.clone();
-                let state = state.clone();
-                let id = volume.id;
-                let announce = move |step: &str| tracing::info!("scrub of volume {id}: {step}");
-                let work = move || scrub_and_record(&config, &state, id, announce);
-                self.running = Some(thread::Builder::new().name("scrub".to_owned()).spawn(work)?);
-                break;
-            }
+        let records = state.scrubs();
+        let due = schedules(config, state)?.into_iter().find(|plan| {
+            served_epoch(config, status, plan.volume).is_some()
+                && is_due(plan, records.latest(plan.volume), HostClock.wall())
+        });
+        if let Some(pb::ScrubSchedule { volume: id, .. }) = due {
+            let config = config.clone();
+            let state = state.clone();
+            let announce = move |step: &str| tracing::info!("scrub of volume {id}: {step}");
+            let work = move || scrub_and_record(&config, &state, id, announce);
+            self.running = Some(thread::Builder::new().name("scrub".to_owned()).spawn(work)?);
         }
         Ok(())
     }
 }
 
-fn is_due(
+/// The schedules of the volumes with btrfs. A standby cannot read its device, and knows such a volume by an earlier scrub.
+pub(super) fn schedules(
     config: &NodeConfig,
     state: &StateDirectory,
-    volume: &MovingVolume,
-) -> anyhow::Result<bool> {
-    let interval = DAY * config.maintenance.scrub_days as u32;
-    let due_at = match state.scrubs().into_iter().find(|scrub| scrub.volume == volume.id) {
-        None => state.first_start()? + interval,
-        Some(latest) if latest.failure.is_empty() => {
-            Duration::from_micros(latest.finished_micros) + interval
+) -> anyhow::Result<Vec<pb::ScrubSchedule>> {
+    let records = state.scrubs();
+    let mut schedules = Vec::new();
+    for volume in moving_volumes(config) {
+        let has_checksums = scrub::has_checksums(&volume)?;
+        if has_checksums.is_some() || records.latest(volume.id).is_some() {
+            let days = if has_checksums == Some(false) { 0 } else { config.maintenance.scrub_days };
+            schedules.push(pb::ScrubSchedule {
+                volume: volume.id,
+                interval_seconds: days * DAY.as_secs(),
+                first_start_micros: state.first_start()?.as_micros() as u64,
+            });
         }
-        Some(failed) => Duration::from_micros(failed.finished_micros) + DAY,
-    };
-    Ok(!interval.is_zero() && HostClock.wall() >= due_at && scrub::has_checksums(volume)?)
+    }
+    Ok(schedules)
+}
+
+fn is_due(plan: &pb::ScrubSchedule, latest: Option<&pb::Scrub>, now: Duration) -> bool {
+    let is_repeated = latest.is_some_and(|scrub| scrub.is_repeated || !scrub.failure.is_empty());
+    plan.interval().is_some_and(|interval| {
+        schedule::is_due(plan.interval_start(latest), if is_repeated { DAY } else { interval }, now)
+    })
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::bail;
 use clap::Args;
+use holdfast_admin::scrub::ScrubRecords;
 use holdfast_admin::{VolumeRecord, pb};
 use holdfast_host::notification::Delivery;
 use holdfast_system::files::{with_path, write_atomically};
@@ -90,13 +91,18 @@ impl StateDirectory {
         self.write(FAILURE_FILE, failures.join("; ").as_bytes())
     }
 
-    /// The latest scrub of each volume.
-    pub(super) fn scrubs(&self) -> Vec<pb::Scrub> {
-        self.read_report(SCRUBS_FILE).scrubs
+    pub(super) fn scrubs(&self) -> ScrubRecords {
+        self.read_report(SCRUBS_FILE).scrubs.into_iter().collect()
     }
 
-    pub(super) fn record_scrub(&self, scrub: &pb::Scrub) -> CommandResult {
-        self.keep_latest(SCRUBS_FILE, scrub, |report| &mut report.scrubs)
+    /// Adds those of `scrubs` that are newer than this host's records.
+    pub(super) fn record_scrubs(&self, scrubs: Vec<pb::Scrub>) -> CommandResult {
+        let directory = File::open(&self.path).map_err(|error| with_path(&self.path, &error))?;
+        directory.lock()?;
+        let known = self.read_report(SCRUBS_FILE);
+        let merged: ScrubRecords = known.scrubs.iter().cloned().chain(scrubs).collect();
+        let merged = pb::MaintenanceReport { scrubs: merged.into_vec(), ..Default::default() };
+        if merged == known { Ok(()) } else { self.write(SCRUBS_FILE, &merged.encode_to_vec()) }
     }
 
     /// The latest record of each volume's backup.

@@ -114,7 +114,9 @@ fn format_voters(status: &pb::StatusReply, now: Duration) -> String {
 /// The latest scrubs and backups, and the hosts that can send notifications.
 fn format_maintenance(status: &pb::StatusReply) -> String {
     let scrub_line = |scrub: &pb::Scrub| format!("scrub     {}\n", printable(&scrub.summary()));
-    let mut text: String = status.latest_scrubs().map(scrub_line).collect();
+    let scrubs = status.scrubs();
+    let scrubs = status.moving_volumes.iter().flat_map(|volume| scrubs.current(volume));
+    let mut text: String = scrubs.map(scrub_line).collect();
     for backup in status.latest_backups().filter(|backup| backup.is_scheduled()) {
         text += &format!("backup    {}\n", printable(&backup.summary()));
     }

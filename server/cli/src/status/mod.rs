@@ -296,6 +296,7 @@ fn maintenance_json(report: &pb::MaintenanceReport) -> Value {
             "finished": scrub.finished_micros,
             "failure": json::nonempty(&scrub.failure),
             "damaged_blocks": scrub.damaged_blocks,
+            "corrected_blocks": scrub.corrected_blocks,
             "repaired_bytes": scrub.repaired_bytes,
             "not_compared": json::nonempty(&scrub.not_compared),
         })

@@ -22,7 +22,7 @@ use self::backup::BackupScheduler;
 use self::notifier::Notifier;
 use crate::local_node::{MaintenanceArguments, connect, read_status};
 use crate::mount_helper;
-use crate::scrub::ScrubScheduler;
+use crate::scrub::{self, ScrubScheduler};
 use crate::state_directory::StateDirectory;
 
 const SERVE_HELP: &str = "Send notifications, and run the scheduled scrubs and backups.\n\n\
@@ -97,7 +97,8 @@ async fn report(
 ) -> CommandResult {
     let report = pb::MaintenanceReport {
         notifier: config.maintenance.notifies().then(|| notifier.candidacy()),
-        scrubs: state.scrubs(),
+        scrubs: state.scrubs().into_vec(),
+        scrub_schedules: scrub::schedules(config, state)?,
         backups: state.backups(),
     };
     let reported = async { connect(config).await?.report_maintenance(report).await };

@@ -1,8 +1,8 @@
-//! The root helper, and its two clients: the node and DRBD's fence-peer handler.
+//! The root helper, and its clients: the node and DRBD's fence-peer handler. A scrub uses only its protocol.
 
 mod client;
 mod fence_peer;
-mod protocol;
+pub(crate) mod protocol;
 mod served_volume;
 mod server;
 

@@ -4,7 +4,7 @@ use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use holdfast_device::{AttachError, DeviceError};
 use holdfast_system::evictable_lock::EvictableLock;
@@ -286,7 +286,13 @@ fn is_on_top(mount: &Mount) -> bool {
 fn cancel_jobs(mount_point: &Path) -> bool {
     let evicted = EvictableLock::evict(&EvictableLock::path_for_volume(mount_point));
     let evicted = evicted.inspect_err(|error| tracing::warn!(%error, "cannot end a backup"));
-    cancel_scrub(mount_point) | evicted.unwrap_or(false)
+    let was_searching = fs::remove_file(search_marker(mount_point)).is_ok();
+    cancel_scrub(mount_point) | evicted.unwrap_or(false) | was_searching
+}
+
+/// A scrub searches the trees of the volume only while this file exists.
+pub fn search_marker(mount_point: &Path) -> PathBuf {
+    EvictableLock::path_for_volume(mount_point).with_added_extension("search")
 }
 
 fn cancel_scrub(mount_point: &Path) -> bool {

@@ -17,6 +17,11 @@ const FS_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 const SHUTDOWN_WITHOUT_LOG_FLUSH: u32 = 2;
 const FITHAW: Opcode = opcode::read_write::<c_int>(b'X', 120);
 const BTRFS_IOC_SCRUB_CANCEL: Opcode = opcode::none(0x94, 28);
+const BTRFS_IOC_TREE_SEARCH_V2: Opcode = opcode::read_write::<[u64; SEARCH_WORDS]>(0x94, 17);
+/// The size of `struct btrfs_ioctl_search_args_v2`.
+const SEARCH_WORDS: usize = 14;
+/// Larger than any item, and small enough that a call is short.
+const SEARCH_RESULT_WORDS: usize = 8192;
 const SG_IO: Opcode = 0x2285;
 const SG_DXFER_NONE: c_int = -1;
 const SG_DXFER_TO_DEV: c_int = -2;
@@ -80,6 +85,57 @@ pub fn thaw(directory: &File) -> Result<()> {
 pub fn cancel_scrub(directory: &File) -> Result<()> {
     // SAFETY: the call has no argument.
     unsafe { call(directory, BTRFS_IOC_SCRUB_CANCEL, ptr::null_mut::<c_void>()) }.map(drop)
+}
+
+/// The key of an item in a tree of btrfs.
+#[derive(Clone, Copy, Default)]
+pub struct TreeKey {
+    pub object: u64,
+    pub kind: u8,
+    pub offset: u64,
+}
+
+impl TreeKey {
+    pub fn successor(self) -> Option<TreeKey> {
+        let (offset, carry) = self.offset.overflowing_add(1);
+        let (kind, carry) = self.kind.overflowing_add(carry.into());
+        Some(TreeKey { object: self.object.checked_add(carry.into())?, kind, offset })
+    }
+}
+
+pub struct TreeItem {
+    pub key: TreeKey,
+    pub data: Vec<u8>,
+}
+
+/// Returns some items of a tree, beginning with `first`. None are left if the result is empty.
+pub fn search_tree(directory: &File, tree: u64, first: TreeKey) -> Result<Vec<TreeItem>> {
+    let pair = |low: u32, high: u32| {
+        let bytes = [low.to_ne_bytes(), high.to_ne_bytes()];
+        u64::from_ne_bytes(bytes.as_flattened().try_into().unwrap_or_default())
+    };
+    let mut words = vec![0; SEARCH_WORDS + SEARCH_RESULT_WORDS];
+    // The tree, the ranges of objects, offsets, transactions and kinds, and the number of items.
+    let ranges = [tree, first.object, u64::MAX, first.offset, u64::MAX, 0, u64::MAX];
+    words[..7].copy_from_slice(&ranges);
+    words[7..9].copy_from_slice(&[pair(first.kind.into(), u8::MAX.into()), pair(u32::MAX, 0)]);
+    words[SEARCH_WORDS - 1] = 8 * SEARCH_RESULT_WORDS as u64;
+    // SAFETY: the last word of the structure gives the size of the buffer that follows it.
+    unsafe { call(directory, BTRFS_IOC_TREE_SEARCH_V2, words.as_mut_ptr()) }?;
+    let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_ne_bytes()).collect();
+    let count = bytes[64..].first_chunk().copied().map_or(0, u32::from_ne_bytes);
+    let mut rest = &bytes[8 * SEARCH_WORDS..];
+    (0..count).map(|_| split_item(&mut rest).ok_or(Errno::BADMSG)).collect()
+}
+
+/// Takes a `struct btrfs_ioctl_search_header` and its item from the start of `bytes`.
+fn split_item(bytes: &mut &[u8]) -> Option<TreeItem> {
+    let header = bytes.split_off(..32)?;
+    let word = |at: usize| header[at..].first_chunk().copied().map(u64::from_ne_bytes);
+    let half_word = |at: usize| header[at..].first_chunk().copied().map(u32::from_ne_bytes);
+    let kind = u8::try_from(half_word(24)?).ok()?;
+    let data = bytes.split_off(..half_word(28)? as usize)?.to_vec();
+    Some(TreeItem { key: TreeKey { object: word(8)?, kind, offset: word(16)? }, data })
 }
 
 /// `struct sg_io_hdr` of `<scsi/sg.h>`. Addresses are stored as integers of the same size.

@@ -5,7 +5,7 @@
 pub(crate) mod block_device;
 pub(crate) mod file_system;
 mod files;
-mod ioctl;
+pub(crate) mod ioctl;
 pub(crate) mod json_file;
 pub(crate) mod mount_table;
 mod port;
