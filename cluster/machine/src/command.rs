@@ -40,7 +40,7 @@ pub use domain::{
 pub use holdfast_proto::types::Privileges;
 pub use lease_name::{LeaseInstance, LeaseName};
 pub use location::{DirectoryVersion, FileLocation, LocatedDirectory, NameVersion};
-pub use moving_volume::{DeviceReport, GenerationChange, VolumeStep};
+pub use moving_volume::{DeviceReport, GenerationChange, ProgressMark, VolumeStep};
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
 pub use settings::{

@@ -7,7 +7,7 @@
 //! There is one version for each release. A node serves only from [`RELEASE_0_5`] on, and until then proposes only what changes or
 //! repairs the membership. The module `legacy` has the rules with which it replays the logs of older releases.
 
-use crate::command::{ClusterCommand, Command};
+use crate::command::{ClusterCommand, Command, VolumeStep};
 
 /// The version with which every log begins. The founders activate their own before they serve.
 pub const FIRST: u32 = 1;
@@ -52,6 +52,13 @@ impl ClusterCommand {
             | ClearSuspicion { .. }
             | FenceNode { .. } => FIRST,
             ReportVolumes { .. } => RELEASE_0_3,
+            ChangeVolume {
+                step:
+                    VolumeStep::RecordProgress { .. }
+                    | VolumeStep::RecordRestoredCopy
+                    | VolumeStep::RecordInvalidatedCopy,
+                ..
+            } => RELEASE_0_6,
             AddAddress { .. }
             | AddConsoleToken { .. }
             | ChangeMembers { .. }

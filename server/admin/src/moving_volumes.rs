@@ -124,8 +124,14 @@ fn data_obstacle_of(volume: &MovingVolume, host: &VolumeHost) -> Option<String> 
     let node = host.incarnation.node;
     if is_copy_outdated(volume, host) {
         return Some(match host.copy {
+            CopyStatus::Rejected | CopyStatus::Outdated if volume.has_former_host() => {
+                "its copy is out of date, and none is overwritten while the mirror has three nodes. Remove the former \
+                 node, which `holdfast node status` shows"
+                    .to_owned()
+            }
             CopyStatus::Rejected => {
-                "its copy is out of date, as its last mount has shown".to_owned()
+                "its copy is out of date, or new to the cluster, and is overwritten as soon as another node serves"
+                    .to_owned()
             }
             // A connected copy would be catching up, which is an obstacle of its device.
             _ if volume.server().is_some_and(|server| server != node) => {
@@ -210,6 +216,11 @@ fn advise_on_data(volume: &MovingVolume) -> String {
     let has_stale_copy = volume.hosts.iter().any(|host| is_copy_outdated(volume, host));
     match current[..] {
         _ if current.len() == volume.hosts.len() => String::new(),
+        _ if volume.is_newer_copy_unknown => {
+            " Either disk may have the last writes: bring back both, so that DRBD compares them. If one is lost for \
+             good, see `holdfast volume force --help`."
+                .to_owned()
+        }
         [NodeId(node), ..] => format!(
             " Only node {node} has every acknowledged write: bring it back. If its disk is lost for good, see \
              `holdfast volume force --help`."
@@ -219,8 +230,8 @@ fn advise_on_data(volume: &MovingVolume) -> String {
              lost for good, see `holdfast volume force --help`."
                 .to_owned()
         }
-        [] => " Connect both hosts of the DRBD resource. If the other one is lost for good, see `holdfast volume force \
-               --help`."
+        [] => " Connect both hosts of the DRBD resource. If one is lost for good, or has an empty disk, see \
+               `holdfast volume force --help`."
             .to_owned(),
     }
 }

@@ -8,12 +8,14 @@
 //! - A host whose grant is older than another host's mount mounts nothing, and leaves that mount alone.
 //! - A replicated device completes no write that its peer lacks before an [`OwnershipQuery`] was confirmed.
 
+mod disk_mark;
 mod generation;
 mod settings;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
+pub use disk_mark::{DiskFinding, DiskMark};
 pub use generation::{GenerationStamp, StampError};
 pub use settings::{DeviceCommands, DeviceKind, DeviceSettings};
 
@@ -39,7 +41,14 @@ pub trait VolumeDevice: Send + Sync {
 
     /// Starts a replicated device if it is down, and connects it to its peer as far as `policy` allows. Does not wait for
     /// the connection. Never connects before the policy is in force.
-    async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError>;
+    ///
+    /// A disk that is below `mark` stays apart, and so does an empty one unless the policy says that the peer serves. Without
+    /// a mark there is no finding, because a node of release 0.5.0 expects none.
+    async fn reconnect(
+        &self,
+        policy: CopyPolicy,
+        mark: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError>;
 
     /// Waits for a query without an answer. The same one is returned until it is answered or obsolete.
     async fn next_query(&self) -> Result<OwnershipQuery, DeviceError>;

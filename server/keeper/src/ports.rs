@@ -66,6 +66,8 @@ pub trait Storage {
     ) -> impl Future<Output = VfsResult<()>> + Send;
     /// Makes all names stable. Does nothing if the incarnation has ended.
     fn sync_names(&self, volume: &Self::Volume) -> impl Future<Output = VfsResult<()>> + Send;
+    /// How many storage operations have begun, on all volumes. Probes do not count.
+    fn operations_begun(&self) -> u64;
     /// When the oldest operation in flight began.
     fn oldest_operation_start(&self) -> Option<Duration>;
 }

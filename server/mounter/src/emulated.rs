@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use holdfast_device::{
-    AttachError, CopyPolicy, DetachMode, DeviceError, DeviceStatus, MountState, OwnershipAnswer,
-    OwnershipQuery, VolumeDevice, VolumeGrant,
+    AttachError, CopyPolicy, DetachMode, DeviceError, DeviceStatus, DiskFinding, DiskMark,
+    MountState, OwnershipAnswer, OwnershipQuery, VolumeDevice, VolumeGrant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -133,8 +133,12 @@ impl VolumeDevice for EmulatedDevice {
         in_thread(unmount).await?
     }
 
-    async fn reconnect(&self, _: CopyPolicy) -> Result<(), DeviceError> {
-        Ok(())
+    async fn reconnect(
+        &self,
+        _: CopyPolicy,
+        _: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
+        Ok(None)
     }
 
     async fn next_query(&self) -> Result<OwnershipQuery, DeviceError> {

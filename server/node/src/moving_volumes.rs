@@ -127,6 +127,10 @@ impl Storage for Node {
         namespace.sync_all_names(self.issuer()).await
     }
 
+    fn operations_begun(&self) -> u64 {
+        self.gate.operations_begun()
+    }
+
     fn oldest_operation_start(&self) -> Option<Duration> {
         self.gate.oldest_start()
     }

@@ -22,7 +22,7 @@ pub fn path(root: &Path) -> PathBuf {
     root.join(STAGING_DIRECTORY).join(FILE_NAME)
 }
 
-fn options() -> OpenOptions {
+pub(super) fn options() -> OpenOptions {
     let mut options = File::options();
     options.mode(0o644).custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed());
     options

@@ -11,6 +11,7 @@ mod listen_address;
 mod moving_volumes;
 mod ownership;
 mod process;
+pub mod progress_file;
 mod readmission;
 mod resources;
 mod storage;

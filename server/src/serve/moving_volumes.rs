@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use async_trait::async_trait;
+use holdfast_cluster::command::ProgressMark;
 use holdfast_cluster::handle::Cluster;
 use holdfast_device::{
     DeviceError, DeviceKind, GenerationStamp, StampError, VolumeDevice, VolumeGrant,
@@ -18,8 +19,8 @@ use holdfast_proto::types::{Guid, VolumeId};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::VolumeIdFile;
 
-use super::generation_file;
 use super::storage::{ExistingId, VolumeManager, random_id, record_volume_id, run_blocking};
+use super::{generation_file, progress_file};
 
 /// Starts tasks that run until the process exits.
 pub fn start(config: &NodeConfig, node: &Arc<Node>, volumes: &Arc<VolumeManager>) {
@@ -30,9 +31,9 @@ pub fn start(config: &NodeConfig, node: &Arc<Node>, volumes: &Arc<VolumeManager>
             _ => Arc::new(HelperDevice::new(Path::new(holdfast_mounter::SOCKET), id.0)),
         };
         let cluster = Arc::clone(&node.cluster);
-        let opener =
-            Arc::new(LocalMountOpener { id: *id, path, cluster, volumes: Arc::clone(volumes) });
         let is_replicated = settings.kind.is_replicated();
+        let volumes = Arc::clone(volumes);
+        let opener = Arc::new(LocalMountOpener { id: *id, path, is_replicated, cluster, volumes });
         let user_id = Some(rustix::process::geteuid().as_raw());
         tokio::spawn(moving_volumes::start(
             node,
@@ -44,6 +45,7 @@ pub fn start(config: &NodeConfig, node: &Arc<Node>, volumes: &Arc<VolumeManager>
 struct LocalMountOpener {
     id: VolumeId,
     path: PathBuf,
+    is_replicated: bool,
     cluster: Arc<dyn Cluster>,
     volumes: Arc<VolumeManager>,
 }
@@ -65,10 +67,25 @@ impl MountOpener for LocalMountOpener {
 
     async fn write_stamp(&self, stamp: GenerationStamp) -> Result<(), StampError> {
         let written = self.on_mount(move |root| generation_file::write(root, stamp)).await;
-        written.map_err(|error| match error.downcast_ref().map(io::Error::kind) {
-            Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => StampError::NoSpace,
-            _ => describe(&generation_file::path(&self.path), &error).into(),
-        })
+        written.map_err(|error| describe_write(&generation_file::path(&self.path), &error))
+    }
+
+    async fn read_progress(&self) -> Result<u64, DeviceError> {
+        let counter = self.on_mount(progress_file::read).await;
+        counter.map_err(|error| describe(&progress_file::path(&self.path), &error))
+    }
+
+    async fn advance_progress(&self) -> Result<ProgressMark, StampError> {
+        let is_replicated = self.is_replicated;
+        let mark = self.on_mount(move |root| progress_file::advance(root, is_replicated)).await;
+        mark.map_err(|error| describe_write(&progress_file::path(&self.path), &error))
+    }
+}
+
+fn describe_write(path: &Path, error: &anyhow::Error) -> StampError {
+    match error.downcast_ref().map(io::Error::kind) {
+        Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => StampError::NoSpace,
+        _ => describe(path, error).into(),
     }
 }
 

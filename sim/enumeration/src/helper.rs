@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_device::{
     AttachError, CopyPolicy, DetachMode, DeviceError, DeviceKind, DeviceSettings, DeviceStatus,
-    OwnershipAnswer, OwnershipQuery, VolumeDevice, VolumeGrant,
+    DiskFinding, DiskMark, OwnershipAnswer, OwnershipQuery, VolumeDevice, VolumeGrant,
 };
 use holdfast_mounter::{MovingVolume, Volume};
 
@@ -156,9 +156,15 @@ impl VolumeDevice for HelperDevice {
         result
     }
 
-    async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+    async fn reconnect(
+        &self,
+        policy: CopyPolicy,
+        mark: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
         let policy = world::with(|world| world.effective_policy(self.host, policy));
-        let reconnect = move |volume: &Volume| volume.reconnect(policy);
+        let mark =
+            mark.filter(|_| world::with(|world| world.follows(Rule::DiskIsReadBeforeItConnects)));
+        let reconnect = move |volume: &Volume| volume.reconnect(policy, mark);
         request(self.host, async move |helper| helper.in_thread(reconnect).await).await
     }
 

@@ -133,8 +133,18 @@ impl World {
         let summary = |log: &Log| log.volume().map(summarize).unwrap_or_default();
         let texts = self.trace.is_some().then(|| (describe(&command), summary(&self.log)));
         let (description, before) = texts.unwrap_or_default();
+        // A cluster that only records its progress is at rest.
+        let is_step = !matches!(
+            command,
+            Command::Cluster(ClusterCommand::ChangeVolume {
+                step: VolumeStep::RecordProgress { .. },
+                ..
+            })
+        );
         let outcome = self.log.apply(submitter, command);
-        self.step(host, format_args!("{description} -> {outcome:?}"));
+        if is_step {
+            self.step(host, format_args!("{description} -> {outcome:?}"));
+        }
         if self.trace.is_some() && summary(&self.log) != before {
             self.trace(format_args!("    {}", summary(&self.log)));
         }
@@ -316,8 +326,10 @@ fn summarize(volume: &MovingVolume) -> String {
     let MovingVolume { epoch, generation, is_generation_due, is_owner_alone, failure, .. } = volume;
     let owner = volume.owner.map(|owner| (owner.incarnation.node.0, owner.phase));
     let copies: Vec<_> = volume.hosts.iter().map(|it| (it.incarnation.node.0, it.copy)).collect();
+    let progress = volume.progress.map(|mark| mark.counter);
+    let is_order_unknown = volume.is_newer_copy_unknown;
     format!(
         "epoch {epoch}, owner {owner:?}, alone {is_owner_alone}, copies {copies:?}, generation {generation:?}, due \
-         {is_generation_due}, failure {failure:?}"
+         {is_generation_due}, progress {progress:?}, order unknown {is_order_unknown}, failure {failure:?}"
     )
 }

@@ -144,10 +144,9 @@ impl World {
     }
 
     pub fn note_replaced_disk(&mut self) {
-        let has_generation = self.log.volume().is_some_and(|volume| volume.generation.is_some());
-        let is_recognizable = |host: usize| {
-            self.has_complete_copy(host) && !(has_generation && self.oracles.may_lag[host])
-        };
+        // A replacement says nothing about the other copy.
+        let is_recognizable =
+            |host: usize| self.has_complete_copy(host) && !self.oracles.may_lag[host];
         self.oracles.may_need_force |= !(0..2).any(is_recognizable);
         self.oracles.is_data_lost |= !(0..2).any(|host| self.has_complete_copy(host));
     }

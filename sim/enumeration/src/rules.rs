@@ -9,10 +9,15 @@ use crate::world::World;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
     /// A node holds its responses until a copy that has fallen behind lacks the generation. With only two faults, the next
-    /// rule protects such a copy too, so both are switched off.
+    /// two rules protect such a copy too, so all three are switched off.
     ResponsesWaitForGeneration,
-    /// An outdated copy that still has the log's generation does not connect while the volume has no owner.
+    /// An outdated copy that still has the log's generation does not connect while the volume has no owner. That matters
+    /// only if somebody connects an empty disk by hand, so the next rule is switched off too.
     OutdatedCopyIsIsolated,
+    /// An empty disk does not connect unless the other host serves.
+    EmptyDiskWaitsForServer,
+    /// The helper compares a disk with the mark that its copy once had, before DRBD connects.
+    DiskIsReadBeforeItConnects,
     /// DRBD's fence-peer handler asks the log.
     HandlerAsksLog,
     /// The shared disk refuses the writes of a host without the reservation.
@@ -43,7 +48,13 @@ pub enum Rule {
 
 impl World {
     pub fn follows(&self, rule: Rule) -> bool {
-        self.disabled_rule != Some(rule)
+        match (self.disabled_rule, rule) {
+            (
+                Some(Rule::ResponsesWaitForGeneration | Rule::OutdatedCopyIsIsolated),
+                Rule::EmptyDiskWaitsForServer,
+            ) => false,
+            (disabled, _) => disabled != Some(rule),
+        }
     }
 
     /// The policy that reaches the helper if the node of `host` asks for `policy`.

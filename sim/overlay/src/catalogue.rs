@@ -471,6 +471,10 @@ planted_bugs! {
     FailedDiskStaysCurrent = "failed-disk-stays-current",
     /// A volume without a generation is granted to a copy that was never compared with its peer.
     UnconfirmedCopyGranted = "unconfirmed-copy-granted",
+    /// A mount is served although it is below the mark of progress that the log records.
+    ProgressNotCompared = "progress-not-compared",
+    /// Of two disks that have failed within one generation, the one that is reported last is served alone.
+    LastReportedDiskTrusted = "last-reported-disk-trusted",
     /// A planned stop closes connections although their requests are still running.
     StopCutsRunningRequests = "stop-cuts-running-requests",
     /// The old FileId of a persistent open closes it for any client of its user.

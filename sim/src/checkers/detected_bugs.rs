@@ -190,8 +190,13 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
 ];
 
 /// Bugs that need more of DRBD than the simulation has. The search in `sim/enumeration` must find them.
-pub const FOUND_BY_SEARCH: &[Bug] =
-    &[Bug::GranteeOutdatesPeer, Bug::FailedDiskStaysCurrent, Bug::UnconfirmedCopyGranted];
+pub const FOUND_BY_SEARCH: &[Bug] = &[
+    Bug::GranteeOutdatesPeer,
+    Bug::FailedDiskStaysCurrent,
+    Bug::UnconfirmedCopyGranted,
+    Bug::ProgressNotCompared,
+    Bug::LastReportedDiskTrusted,
+];
 
 /// Checkers that report violations only in their unit tests, because every bug that would violate their property
 /// violates another one first.

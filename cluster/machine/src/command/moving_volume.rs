@@ -31,8 +31,24 @@ pub enum VolumeStep {
     AdvanceGeneration { generation: GenerationChange },
     /// The owner gives its grant back, because its copy of a replicated volume lacks the log's generation.
     RejectCopy { reason: String },
-    /// The log may have lost entries, so nothing that it knows about the data counts any more. Ends the grant.
+    /// The log may have lost entries, so its generation and the status of each copy count no more. Ends the grant.
     DistrustCopies,
+    /// The server has made `mark` stable, and also a later one.
+    RecordProgress { mark: ProgressMark },
+    /// A host without the grant has found its disk below the mark that its copy once had, in any epoch.
+    RecordRestoredCopy,
+    /// The device has noted that all blocks of the submitter's rejected copy are to be overwritten, in any epoch.
+    RecordInvalidatedCopy,
+}
+
+/// A point in the history of a volume's data. A snapshot from before it has smaller numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct ProgressMark {
+    /// The counter in a file of the volume, which a mount compares.
+    pub counter: u64,
+    /// Where the disk below a replicated device has a number of at least `disk_value`.
+    pub disk_offset: Option<u64>,
+    pub disk_value: u64,
 }
 
 /// A new [`generation`](crate::state::MovingVolume::generation), which is stable on the owner's copy.

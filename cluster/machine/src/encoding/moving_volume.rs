@@ -5,7 +5,7 @@ use holdfast_proto::pb::{log, snapshot};
 use super::EncodingError;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
-use crate::command::{DeviceReport, GenerationChange, VolumeStep};
+use crate::command::{DeviceReport, GenerationChange, ProgressMark, VolumeStep};
 use crate::state::{CopyStatus, MovingVolume, OwnerPhase, VolumeHost, VolumeOwner};
 
 record!(DeviceReport => log::DeviceReport {
@@ -13,6 +13,7 @@ record!(DeviceReport => log::DeviceReport {
     user_id: opt, size_bytes: opt
 });
 record!(GenerationChange => log::GenerationChange { previous: opt, next: opt, copy_revision: bare });
+record!(ProgressMark => log::ProgressMark { counter: bare, disk_offset: opt, disk_value: bare });
 choice!(VolumeStep => log::VolumeStep, log::volume_step::Kind {
     ReportDevice(log::volume_step::ReportDevice) { report: msg },
     Serve(log::volume_step::Serve) { generation: opt },
@@ -27,15 +28,20 @@ choice!(VolumeStep => log::VolumeStep, log::volume_step::Kind {
     AdvanceGeneration(log::volume_step::AdvanceGeneration) { generation: msg },
     RejectCopy(log::volume_step::RejectCopy) { reason: bare },
     DistrustCopies(log::volume_step::DistrustCopies) {},
+    RecordProgress(log::volume_step::RecordProgress) { mark: msg },
+    RecordRestoredCopy(log::volume_step::RecordRestoredCopy) {},
+    RecordInvalidatedCopy(log::volume_step::RecordInvalidatedCopy) {},
 });
 
 record!(MovingVolume => snapshot::MovingVolume {
     id: bare, epoch: bare, owner: opt, destination: opt, failure: opt, hosts: many, sole_current_copy: opt,
     copy_revision: bare, generation: opt, is_generation_due: bare, is_owner_alone: bare, last_server: opt,
-    last_untagged_epoch: bare
+    last_untagged_epoch: bare, progress: opt, is_newer_copy_unknown: bare
 });
 record!(VolumeOwner => snapshot::VolumeOwner { incarnation: msg, phase: msg, is_forced: bare });
-record!(VolumeHost => snapshot::VolumeHost { incarnation: msg, report: msg, copy: default, failure: opt });
+record!(VolumeHost => snapshot::VolumeHost {
+    incarnation: msg, report: msg, copy: default, failure: opt, progress: opt
+});
 choice!(CopyStatus => snapshot::CopyStatus, snapshot::copy_status::Kind {
     Current(snapshot::copy_status::Current) {},
     Unverified(snapshot::copy_status::Unverified) {},

@@ -118,6 +118,8 @@ pub(crate) enum LegacyRule {
     /// A reconnect must have the version of its lease, and no flag for persistence unless its open is persistent. One that only
     /// its CreateGuid identifies must repeat the name and the lease, too.
     ExactReconnect,
+    /// The copy of a new host is connected as it is. Of two failed disks, the one that is reported last may be served alone.
+    DoubtfulCopiesAreTrusted,
 }
 
 impl LegacyRule {
@@ -170,7 +172,7 @@ impl LegacyRule {
             | MoveForgetsConnections
             | HolderLossSparesLeases
             | TreeWatchNeedsEntries => RELEASE_0_5,
-            PageCacheIsTrusted | ExactReconnect => RELEASE_0_6,
+            PageCacheIsTrusted | ExactReconnect | DoubtfulCopiesAreTrusted => RELEASE_0_6,
         }
     }
 }

@@ -10,7 +10,7 @@ use holdfast_proto::types::{NodeId, VolumeId};
 
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, NodeStatus};
-use crate::command::{DeviceReport, NodeIncarnation};
+use crate::command::{DeviceReport, NodeIncarnation, ProgressMark};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct MovingVolume {
@@ -37,6 +37,11 @@ pub struct MovingVolume {
     pub last_server: Option<NodeId>,
     /// The last grant from before version 24, whose reservation key names no cluster.
     pub last_untagged_epoch: u64,
+    /// A mark that every copy with all acknowledged writes has reached.
+    pub progress: Option<ProgressMark>,
+    /// Both disks may have failed within one generation, in an unknown order. Only the device can tell which has the last
+    /// writes, once both are back.
+    pub is_newer_copy_unknown: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -69,6 +74,8 @@ pub struct VolumeHost {
     pub copy: CopyStatus,
     /// Why this incarnation could not serve the volume. It is not granted it again until an administrator asks for that.
     pub failure: Option<String>,
+    /// The mark that the host's copy has reached, unless it is being resynchronized. A disk below it has been restored.
+    pub progress: Option<ProgressMark>,
 }
 
 /// What the log knows about the data that a host has.
@@ -81,7 +88,7 @@ pub enum CopyStatus {
     Unverified,
     /// The copy has fallen behind, and the device knows what it lacks.
     Outdated,
-    /// A mount has found another generation. The device may be wrong about what the copy lacks.
+    /// The copy has another generation, is below its mark, or belongs to a new host. The device may be wrong about what the copy lacks.
     Rejected,
 }
 
@@ -146,6 +153,15 @@ impl MovingVolume {
         self.is_owner_alone || self.sole_current_copy.is_some()
     }
 
+    pub(crate) fn has_rejected_copy(&self) -> bool {
+        self.hosts.iter().any(|host| host.copy == CopyStatus::Rejected)
+    }
+
+    /// True if a host of a mirror, which has two copies, also has a record under a former node id.
+    pub fn has_former_host(&self) -> bool {
+        self.is_replicated() && self.hosts.len() > 2
+    }
+
     /// Lets the node try to mount the volume again.
     pub(crate) fn forget_failures_of(&mut self, node: NodeId) {
         self.failure = None;
@@ -173,6 +189,10 @@ impl MovingVolume {
         match self.copy_status(host.incarnation.node) {
             CopyStatus::Current => true,
             CopyStatus::Outdated => false,
+            // Both copies may have the generation and the mark. A peer that confirms is never an empty disk.
+            CopyStatus::Unverified | CopyStatus::Rejected if self.is_newer_copy_unknown => {
+                host.report.is_confirmed_by_peer && !self.has_rejected_copy()
+            }
             CopyStatus::Unverified | CopyStatus::Rejected if self.generation.is_some() => true,
             // The peer's word is worthless if that copy is a stale one, from which this one may have been filled.
             CopyStatus::Unverified | CopyStatus::Rejected => {

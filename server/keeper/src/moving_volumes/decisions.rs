@@ -2,7 +2,7 @@
 
 use holdfast_cluster::command::VolumeStep;
 use holdfast_cluster::state::{CopyStatus, MovingVolume};
-use holdfast_device::{CopyPolicy, CopyState, MountState};
+use holdfast_device::{CopyPolicy, CopyState, DiskMark, MountState};
 use holdfast_proto::types::NodeId;
 
 /// What becomes of the node's copy. Nothing is discarded unless another host serves, and so has shown that it has every
@@ -15,18 +15,28 @@ pub fn copy_policy(volume: &MovingVolume, node: NodeId, copies: CopyState) -> Co
         && volume.host(node).is_some_and(|host| host.report.is_behind);
     // A stale copy still has the log's generation then. If it filled a new disk, no mount could tell that from the right one.
     let could_pass_for_current = volume.is_generation_due && volume.owner.is_none();
-    // A mirror has two copies. With a third record, the server may be this very host under its former node id.
-    let has_former_id = volume.hosts.len() > 2;
+    // The server may be this very host under its former node id.
+    let has_former_id = volume.has_former_host();
     match volume.copy_status(node) {
         CopyStatus::Current => CopyPolicy::Keep,
-        CopyStatus::Rejected if is_superseded => CopyPolicy::Overwrite,
+        CopyStatus::Rejected if is_superseded && !has_former_id => CopyPolicy::Overwrite,
         CopyStatus::Rejected => CopyPolicy::Isolate,
+        // Either copy may be the newer one. The device compares the two, and connects no empty disk.
+        CopyStatus::Outdated | CopyStatus::Unverified if volume.is_newer_copy_unknown => {
+            CopyPolicy::Keep
+        }
         CopyStatus::Outdated if could_pass_for_current => CopyPolicy::Isolate,
         CopyStatus::Outdated | CopyStatus::Unverified if has_former_id => CopyPolicy::Keep,
         CopyStatus::Outdated | CopyStatus::Unverified if is_superseded => CopyPolicy::Discard,
         CopyStatus::Outdated if !has_caught_up => CopyPolicy::Outdate,
         CopyStatus::Outdated | CopyStatus::Unverified => CopyPolicy::Keep,
     }
+}
+
+/// The mark that the node's disk must have reached before it is connected.
+pub fn required_mark(volume: &MovingVolume, node: NodeId) -> Option<DiskMark> {
+    let mark = volume.host(node)?.progress?;
+    Some(DiskMark { offset: mark.disk_offset?, value: mark.disk_value })
 }
 
 /// What the log must learn from an inspection. `before` is the record from before it. `has_lost_peer` says that the peer

@@ -6,7 +6,9 @@ use holdfast_cluster::command::VolumeStep;
 use holdfast_cluster::inconsistency;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{CopyStatus, MovingVolume, OwnerPhase};
-use holdfast_device::{CopyPolicy, CopyState, DeviceStatus, MountState, OwnershipAnswer};
+use holdfast_device::{
+    CopyPolicy, CopyState, DeviceStatus, DiskFinding, MountState, OwnershipAnswer,
+};
 use tracing::{debug, error, info, warn};
 
 use super::{VolumeKeeper, decisions};
@@ -110,9 +112,27 @@ impl<N: Node> VolumeKeeper<N> {
         if destroys_copy && is_copy_needed {
             return inconsistency::report("a copy that may be the best one is to be destroyed");
         }
-        if let Err(error) = self.ports.device.reconnect(policy).await {
-            warn!(volume = self.ports.id.0, %error, "cannot connect the device to its peer");
+        match self.ports.device.reconnect(policy, decisions::required_mark(&volume, own_id)).await {
+            Ok(Some(finding)) => self.record_finding(finding).await,
+            Ok(None) => {}
+            Err(error) => {
+                warn!(volume = self.ports.id.0, %error, "cannot connect the device to its peer");
+            }
         }
+    }
+
+    async fn record_finding(&self, finding: DiskFinding) {
+        let step = match finding {
+            DiskFinding::Restored => {
+                error!(
+                    volume = self.ports.id.0,
+                    "this host's disk is older than it has been: it is overwritten as soon as the other host serves"
+                );
+                VolumeStep::RecordRestoredCopy
+            }
+            DiskFinding::Invalidated => VolumeStep::RecordInvalidatedCopy,
+        };
+        self.submit(0, step).await;
     }
 
     /// Needs neither the log nor the storage, so that the device keeps its mount while those are away.

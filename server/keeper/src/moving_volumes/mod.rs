@@ -8,6 +8,7 @@ mod device_monitor;
 mod device_report;
 mod generation;
 mod ownership;
+mod progress;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::join3;
-use holdfast_cluster::command::{ClusterCommand, Command, VolumeStep};
+use holdfast_cluster::command::{ClusterCommand, Command, ProgressMark, VolumeStep};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{MovingVolume, VolumeOwner};
 use holdfast_cluster::{inconsistency, version};
@@ -42,6 +43,12 @@ pub trait MountOpener<Mount = Arc<dyn Vfs>>: Send + Sync {
 
     /// Returns when the stamp is stable. After a crash, the volume has this stamp or the one before it.
     async fn write_stamp(&self, stamp: GenerationStamp) -> Result<(), StampError>;
+
+    /// The counter of the last [`ProgressMark`]. 0 if the volume has none, or a damaged one.
+    async fn read_progress(&self) -> Result<u64, DeviceError>;
+
+    /// Increments the counter. Returns when it is stable on all disks that are in use.
+    async fn advance_progress(&self) -> Result<ProgressMark, StampError>;
 }
 
 /// One moving volume of this node's configuration.
@@ -78,7 +85,7 @@ pub fn start<N: Node>(
             join3(keeper.inspect_periodically(), keeper.answer_queries(), keeper.send_heartbeats());
         let log =
             join3(keeper.report_changes(), keeper.follow_grants(), keeper.advance_generations());
-        futures::future::join(device, log).await;
+        join3(device, log, keeper.mark_progress()).await;
     }
 }
 

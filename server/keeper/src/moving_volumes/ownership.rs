@@ -30,7 +30,7 @@ const STALE_DATA: &str = "its data is older than what clients have written, or i
 /// Why a grant is not served.
 enum TakeError {
     Attach(AttachError),
-    /// The mount lacks the log's generation.
+    /// The mount lacks the log's generation, or is below its mark.
     StaleData,
 }
 
@@ -213,7 +213,7 @@ impl<N: Node> VolumeKeeper<N> {
         grant: VolumeGrant,
     ) -> Result<Option<(N::Mount, Option<GenerationChange>)>, DeviceError> {
         let mount = self.ports.opener.open(grant).await?;
-        if !self.has_current_generation().await? {
+        if !self.has_current_generation().await? || !self.has_current_progress().await? {
             return Ok(None);
         }
         // A node that has lost its grant must not take the generation of the next owner for its own.

@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::{
-    CopyPolicy, CopyState, DetachMode, DeviceError, DeviceKind, GrantingCluster, VolumeGrant,
+    CopyPolicy, CopyState, DetachMode, DeviceError, DeviceKind, DiskFinding, DiskMark,
+    GrantingCluster, VolumeGrant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -140,8 +141,12 @@ pub trait Driver: Send + Sync {
     /// Undoes `acquire`, or any part of it. No file system of this host has the block device any more.
     fn release(&self, epoch: Option<u64>, mode: DetachMode) -> Result<(), DeviceError>;
 
-    fn reconnect(&self, _policy: CopyPolicy) -> Result<(), DeviceError> {
-        Ok(())
+    fn reconnect(
+        &self,
+        _policy: CopyPolicy,
+        _mark: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
+        Ok(None)
     }
 
     fn comparison_state(&self) -> Result<ComparisonState, DeviceError> {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use holdfast_device::{
-    AttachError, CopyPolicy, DetachMode, DeviceError, DeviceStatus, OwnershipAnswer,
-    OwnershipQuery, VolumeDevice, VolumeGrant,
+    AttachError, CopyPolicy, DetachMode, DeviceError, DeviceStatus, DiskFinding, DiskMark,
+    OwnershipAnswer, OwnershipQuery, VolumeDevice, VolumeGrant,
 };
 use serde::de::DeserializeOwned;
 
@@ -34,7 +34,8 @@ impl HelperDevice {
         T: DeserializeOwned,
         E: DeserializeOwned + From<DeviceError>,
     {
-        protocol::call(&self.socket, &Request::Volume { id: self.volume, operation }).await
+        protocol::call(&self.socket, &Request::Volume { id: self.volume, operation, mark: None })
+            .await
     }
 }
 
@@ -56,8 +57,13 @@ impl VolumeDevice for HelperDevice {
         self.call(Operation::Detach(mode)).await
     }
 
-    async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
-        self.call(Operation::Reconnect(policy)).await
+    async fn reconnect(
+        &self,
+        policy: CopyPolicy,
+        mark: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
+        let operation = Operation::Reconnect(policy);
+        protocol::call(&self.socket, &Request::Volume { id: self.volume, operation, mark }).await
     }
 
     async fn next_query(&self) -> Result<OwnershipQuery, DeviceError> {

@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 use holdfast_device::{
-    CopyPolicy, DetachMode, DeviceError, OwnershipAnswer, OwnershipQuery, VolumeGrant,
+    CopyPolicy, DetachMode, DeviceError, DiskMark, OwnershipAnswer, OwnershipQuery, VolumeGrant,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -21,21 +21,16 @@ pub enum Request {
     Volume {
         id: u64,
         operation: Operation,
+        /// The second argument of `Reconnect`. In this place, a helper of release 0.5.0 ignores it.
+        #[serde(default)]
+        mark: Option<DiskMark>,
     },
     /// From DRBD's handler, which knows only the resource. The reply is an `OwnershipAnswer`.
-    FencePeer {
-        resource: String,
-    },
+    FencePeer { resource: String },
     /// Succeeds if the resource belongs to a volume.
-    TestFencePeer {
-        resource: String,
-    },
+    TestFencePeer { resource: String },
     /// From a scrub, which has found the copy of this epoch's mount intact. The reply is a `SliceOutcome`.
-    CompareSlice {
-        id: u64,
-        epoch: u64,
-        offset: u64,
-    },
+    CompareSlice { id: u64, epoch: u64, offset: u64 },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -109,5 +104,19 @@ mod tests {
         assert_eq!(parse(r#"{"Reconnect":"Keep"}"#), Operation::Reconnect(CopyPolicy::Keep));
         assert_eq!(parse(r#"{"Reconnect":"Discard"}"#), Operation::Reconnect(CopyPolicy::Discard));
         assert_eq!(parse(r#""Heartbeat""#), Operation::Heartbeat);
+        let request = r#"{"Volume":{"id":1,"operation":"Inspect"}}"#;
+        assert_eq!(
+            serde_json::from_str::<Request>(request).unwrap(),
+            Request::Volume { id: 1, operation: Operation::Inspect, mark: None }
+        );
+    }
+
+    #[test]
+    fn a_reconnect_without_a_finding_has_the_reply_of_release_0_5() {
+        let reply = Ok::<Option<holdfast_device::DiskFinding>, DeviceError>(None);
+        assert_eq!(
+            serde_json::to_string(&reply).unwrap(),
+            serde_json::to_string(&Ok::<(), DeviceError>(())).unwrap()
+        );
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_device::{AttachError, DeviceError, DeviceKind, OwnershipAnswer};
+use holdfast_device::{AttachError, DeviceError, DeviceKind, DiskMark, OwnershipAnswer};
 use serde::Serialize;
 use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
@@ -161,7 +161,9 @@ impl Helper {
             }
         };
         match timeout(REQUEST_TIME_LIMIT, protocol::receive(&mut *stream)).await?? {
-            Request::Volume { id, operation } => self.operate(stream, id, operation).await,
+            Request::Volume { id, operation, mark } => {
+                self.operate(stream, id, operation, mark).await
+            }
             _ if user != 0 => {
                 Err(io::Error::other("only root may act as DRBD's handler or as a scrub"))
             }
@@ -183,6 +185,7 @@ impl Helper {
         stream: &mut UnixStream,
         id: u64,
         operation: Operation,
+        mark: Option<DiskMark>,
     ) -> io::Result<()> {
         let served = match (self.volume_with_id(id), operation) {
             (Ok(served), _) => served,
@@ -208,7 +211,7 @@ impl Helper {
                 reply(stream, served.change(move |it| it.detach(mode))).await
             }
             Operation::Reconnect(policy) => {
-                reply(stream, served.run(move |it| it.reconnect(policy))).await
+                reply(stream, served.run(move |volume| volume.reconnect(policy, mark))).await
             }
             Operation::NextQuery => {
                 let query = async { Ok::<_, DeviceError>(volume.queries.next().await) };

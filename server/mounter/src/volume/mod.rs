@@ -13,7 +13,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_device::{
-    CopyPolicy, DeviceError, DeviceKind, DeviceStatus, MountState, OwnershipAnswer,
+    CopyPolicy, DeviceError, DeviceKind, DeviceStatus, DiskFinding, DiskMark, MountState,
+    OwnershipAnswer,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -120,13 +121,17 @@ impl Volume {
     }
 
     /// Does nothing during an attach or detach, which may have disconnected on purpose. The node asks again.
-    pub fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
-        let Some(_change) = self.change.try_lock() else { return Ok(()) };
+    pub fn reconnect(
+        &self,
+        policy: CopyPolicy,
+        mark: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
+        let Some(_change) = self.change.try_lock() else { return Ok(None) };
         // A new connection would make the peer wait for this disk again, and DRBD's commands would hang with it.
         if self.disk_stall().is_some() {
-            return Ok(());
+            return Ok(None);
         }
-        self.driver.reconnect(policy)
+        self.driver.reconnect(policy, mark)
     }
 
     pub fn test_fence(&self) -> Result<FenceTest, DeviceError> {

@@ -116,6 +116,10 @@ impl InflightOperations {
         self.wait_until(|tables| tables.is_drained(file, last_ticket)).await;
     }
 
+    pub(super) fn last_ticket(&self) -> u64 {
+        self.tables.lock().last_ticket
+    }
+
     /// When the oldest operation in flight began.
     pub(super) fn oldest_start(&self) -> Option<Duration> {
         self.tables.lock().started_at.first_key_value().map(|(_, started)| *started)

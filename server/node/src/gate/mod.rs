@@ -377,6 +377,10 @@ impl IoGate {
         self.inflight.drain_file_for_peer(file, index).await;
     }
 
+    pub fn operations_begun(&self) -> u64 {
+        self.inflight.last_ticket()
+    }
+
     /// When the oldest operation in flight began, on the boot clock.
     pub fn oldest_start(&self) -> Option<Duration> {
         self.inflight.oldest_start()

@@ -10,6 +10,8 @@ use rustix::ioctl::{Opcode, Updater, opcode};
 const FS_IOC_FIEMAP: Opcode = opcode::read_write::<Header>(b'f', 11);
 /// Number of extents that one call returns.
 const BATCH_SIZE: usize = 64;
+/// The flags `LAST`, `MERGED` and `SHARED`. Any other one says that the disk does not have the data as it is, at that place.
+const PLAIN_FLAGS: u32 = 0x1 | 0x1000 | 0x2000;
 
 #[repr(C)]
 struct Header {
@@ -27,7 +29,9 @@ struct Extent {
     logical: u64,
     physical: u64,
     length: u64,
-    flags_and_reserved: [u64; 4],
+    reserved: [u64; 2],
+    flags: u32,
+    more_reserved: [u32; 3],
 }
 
 #[repr(C)]
@@ -57,6 +61,13 @@ pub(super) fn for_each_hole(
         }
     }
     Ok(())
+}
+
+/// The address of the file's first byte. `None` unless it is stored there as it is.
+pub(super) fn first_physical_offset(fd: BorrowedFd<'_>) -> Result<Option<u64>, Errno> {
+    let ExtentMap { header, extents: [extent, ..] } = read_extents(fd, &(0..1))?;
+    let is_plain = header.mapped_extents > 0 && extent.flags & !PLAIN_FLAGS == 0;
+    Ok(is_plain.then_some(extent.physical))
 }
 
 /// The first extents that overlap `range`.

@@ -38,6 +38,7 @@ pub(crate) mod name_reader;
 mod name_sync;
 mod names;
 mod node_staging;
+pub mod on_disk;
 mod open_error;
 mod open_fd;
 mod pool;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use holdfast_device::DeviceError;
+use holdfast_device::{DeviceError, DiskMark};
 use holdfast_mounter::host::{
     BlockDevices, OpenDevice, ScsiCompletion, Superblock, Transfer, retry_briefly,
 };
@@ -12,8 +12,10 @@ use holdfast_mounter::host::{
 use super::{
     DEVICE_NUMBER, ModelHost, SHARED_DISK, delay_if_slow, system_call, this_host, with_server,
 };
+use crate::kernel::content::PROGRESS_OFFSET;
 use crate::kernel::shared_disk::{self, ScsiError};
 use crate::kernel::{self, Health};
+use crate::rules::Rule;
 use crate::{runtime, world};
 
 /// With this delay, an inspection takes longer than a stall of the storage.
@@ -23,6 +25,8 @@ const STATUS_RESERVATION_CONFLICT: u8 = 0x18;
 const HOST_TRANSPORT_FAILED: u16 = 0x0f;
 /// In the superblock of DRBD 8.4's metadata, at the bytes 60 to 63.
 const DRBD_MAGIC: [u8; 4] = [0x83, 0x74, 0x02, 0x6b];
+/// The current UUID after `drbdadm create-md`, at the bytes 8 to 15.
+const UUID_JUST_CREATED: u64 = 4;
 
 impl BlockDevices for ModelHost {
     fn device_number(&self, path: &Path) -> Option<u64> {
@@ -60,11 +64,25 @@ impl BlockDevices for ModelHost {
         Ok(Box::new(ScsiPath))
     }
 
-    /// The helper reads only the first block of DRBD's metadata.
-    fn read_block(&self, _: &Path, _offset: u64) -> Result<Vec<u8>, DeviceError> {
+    /// The helper reads only the counter of progress, and the first block of DRBD's metadata.
+    fn read_block(&self, _: &Path, offset: u64) -> Result<Vec<u8>, DeviceError> {
         let mut block = vec![0; 4096];
-        if with_server(|server| server.disk.metadata.is_some()) {
+        if offset == PROGRESS_OFFSET {
+            system_call(kernel::reach_own_disk)?;
+            let counter =
+                DiskMark::encode_counter(with_server(|server| server.disk.content.progress));
+            block[..counter.len()].copy_from_slice(&counter);
+            return Ok(block);
+        }
+        let uuids =
+            with_server(|server| server.disk.metadata.as_ref().map(|metadata| metadata.uuids));
+        if let Some(uuids) = uuids {
             block[60..64].copy_from_slice(&DRBD_MAGIC);
+            if uuids.current.is_none()
+                && world::with(|world| world.follows(Rule::EmptyDiskWaitsForServer))
+            {
+                block[8..16].copy_from_slice(&UUID_JUST_CREATED.to_be_bytes());
+            }
         }
         Ok(block)
     }

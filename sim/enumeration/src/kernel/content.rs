@@ -1,6 +1,6 @@
 //! What a copy of the volume contains, block by block.
 //!
-//! Each write of a client has a block of its own, and the generation file has one. A resynchronization that trusts a wrong
+//! Each write of a client has a block of its own, and the files of generation and progress have one each. A resynchronization that trusts a wrong
 //! bitmap therefore leaves a mixture, as it does on a real disk.
 
 use holdfast_device::GenerationStamp;
@@ -35,7 +35,9 @@ impl Blocks {
 
 const JOURNAL_BLOCK: usize = 0;
 const STAMP_BLOCK: usize = 1;
-const FIRST_CLIENT_BLOCK: usize = 2;
+const PROGRESS_BLOCK: usize = 2;
+const FIRST_CLIENT_BLOCK: usize = 3;
+pub const PROGRESS_OFFSET: u64 = PROGRESS_BLOCK as u64 * 4096;
 
 /// One synchronous write through a mount.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +45,7 @@ pub enum Write {
     /// Changes nothing that clients see: a mount, a sync or a probe.
     Journal,
     Stamp(GenerationStamp),
+    Progress(u64),
     /// The writes of clients are numbered from 0.
     Client(usize),
 }
@@ -52,6 +55,7 @@ impl Write {
         match self {
             Write::Journal => JOURNAL_BLOCK,
             Write::Stamp(_) => STAMP_BLOCK,
+            Write::Progress(_) => PROGRESS_BLOCK,
             Write::Client(number) => FIRST_CLIENT_BLOCK + number,
         }
     }
@@ -62,6 +66,7 @@ pub struct Content {
     /// The blocks that have been written since the file system was made.
     pub written: Blocks,
     pub stamp: Option<GenerationStamp>,
+    pub progress: u64,
 }
 
 impl Content {
@@ -77,8 +82,10 @@ impl Content {
 
     pub fn apply(&mut self, write: Write) {
         self.written.insert(write.block());
-        if let Write::Stamp(stamp) = write {
-            self.stamp = Some(stamp);
+        match write {
+            Write::Stamp(stamp) => self.stamp = Some(stamp),
+            Write::Progress(counter) => self.progress = counter,
+            Write::Journal | Write::Client(_) => {}
         }
     }
 
@@ -87,6 +94,9 @@ impl Content {
         self.written = self.written.without(blocks).union(copied);
         if blocks.contains(STAMP_BLOCK) {
             self.stamp = source.stamp;
+        }
+        if blocks.contains(PROGRESS_BLOCK) {
+            self.progress = source.progress;
         }
     }
 

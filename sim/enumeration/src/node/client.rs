@@ -44,6 +44,7 @@ async fn request(node: &Node) -> Option<()> {
         let has_space = !world.has(Part::Volume, Condition::Full);
         (world.oracles.acknowledged, has_space.then(|| Write::Client(world.oracles.next_write())))
     });
+    node.operations_begun.fetch_add(1, Ordering::Relaxed);
     *node.operation_start.lock() = Some(now());
     let read = system_call(Reference::clone(&volume), async move |file_system| {
         if let Some(write) = write {

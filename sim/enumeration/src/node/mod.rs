@@ -38,6 +38,7 @@ pub struct Node {
     volume: Mutex<Option<Arc<Reference>>>,
     /// When the client's storage operation began that is in flight.
     operation_start: Mutex<Option<Duration>>,
+    operations_begun: AtomicU64,
     is_draining: AtomicBool,
     /// Grows when the clients are disconnected, which discards the responses that they wait for.
     connection: AtomicU64,
@@ -153,6 +154,7 @@ pub async fn run(host: usize) {
         response_hold: ResponseHold::default(),
         volume: Mutex::default(),
         operation_start: Mutex::default(),
+        operations_begun: AtomicU64::new(0),
         is_draining: AtomicBool::new(false),
         connection: AtomicU64::new(0),
     });

@@ -1,6 +1,7 @@
-//! The node's use of the mounted file system: its open volume, its probes, and the generation file.
+//! The node's use of the mounted file system: its open volume, its probes, and the files of generation and progress.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,12 +9,13 @@ use holdfast_device::{DeviceError, GenerationStamp, StampError, VolumeGrant};
 use holdfast_keeper::moving_volumes::MountOpener;
 use holdfast_keeper::ports::{Log, Storage};
 use holdfast_keeper::storage_health::StorageHealth;
+use holdfast_machine::command::ProgressMark;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::{ProbeDepth, VfsError, VfsResult};
 
 use super::Node;
 use crate::faults::{Condition, Part};
-use crate::kernel::content::Write;
+use crate::kernel::content::{PROGRESS_OFFSET, Write};
 use crate::kernel::mounts::Reference;
 use crate::kernel::{self, IoError};
 use crate::rules::Rule;
@@ -86,6 +88,10 @@ impl Storage for Node {
         self.probe(volume, ProbeDepth::Write).await
     }
 
+    fn operations_begun(&self) -> u64 {
+        self.operations_begun.load(Ordering::Relaxed)
+    }
+
     fn oldest_operation_start(&self) -> Option<Duration> {
         *self.operation_start.lock()
     }
@@ -117,15 +123,35 @@ impl MountOpener<Reference> for Opener {
 
     async fn write_stamp(&self, stamp: GenerationStamp) -> Result<(), StampError> {
         let host = self.host;
-        // Btrfs needs space even to overwrite the file.
-        if world::with(|world| world.has(Part::Volume, Condition::Full)) {
-            return Err(StampError::NoSpace);
-        }
+        require_space()?;
         let written = system_call(self.open_root()?, async move |root| {
             root.write(Write::Stamp(stamp)).await?;
             world::with(|world| world.step(host, format_args!("has written {stamp:?}")));
             Ok::<(), IoError>(())
         });
         Ok(written.await.map_err(DeviceError::from)?)
+    }
+
+    async fn read_progress(&self) -> Result<u64, DeviceError> {
+        let content = system_call(self.open_root()?, async |root| root.read().await).await;
+        Ok(content?.progress)
+    }
+
+    async fn advance_progress(&self) -> Result<ProgressMark, StampError> {
+        require_space()?;
+        let written = system_call(self.open_root()?, async |root| {
+            let counter = root.read().await?.progress + 1;
+            root.write(Write::Progress(counter)).await.map(|()| counter)
+        });
+        let counter = written.await.map_err(DeviceError::from)?;
+        Ok(ProgressMark { counter, disk_offset: Some(PROGRESS_OFFSET), disk_value: counter })
+    }
+}
+
+/// Btrfs needs space even to overwrite a file.
+fn require_space() -> Result<(), StampError> {
+    match world::with(|world| world.has(Part::Volume, Condition::Full)) {
+        true => Err(StampError::NoSpace),
+        false => Ok(()),
     }
 }

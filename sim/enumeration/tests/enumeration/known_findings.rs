@@ -1,7 +1,9 @@
 //! The violations that the product is known to have. No other case may violate an oracle.
+//!
+//! Each needs two faults. They cost availability, and no data.
 
 use holdfast_enumeration::Oracle::*;
-use holdfast_enumeration::{Case, Fault, Kind, Oracle, Part, Phase, Played, Timing};
+use holdfast_enumeration::{Case, Fault, Kind, Oracle, Part, Played};
 use holdfast_machine::state::OwnerPhase;
 
 struct KnownFinding {
@@ -11,40 +13,6 @@ struct KnownFinding {
 }
 
 const KNOWN_FINDINGS: &[KnownFinding] = &[
-    // The generation of a copy is read only when it is mounted. If a restored disk connects before that, DRBD copies only
-    // the blocks in its bitmap, the generation file among them. The manual demands new metadata.
-    KnownFinding {
-        name: "restored-disk-is-trusted",
-        oracles: &[StaleData, DestroyedData, IncompleteStandby],
-        concerns: |case, _| {
-            use Kind::{ReturnsMinuteOld, ReturnsOlder, ReturnsSlightlyOlder};
-            case.faults().any(|fault| {
-                matches!(fault.kind, ReturnsOlder | ReturnsMinuteOld | ReturnsSlightlyOlder)
-            })
-        },
-    },
-    // If both disks fail before either is reported, the log takes the order of the reports for that of the failures.
-    KnownFinding {
-        name: "first-failed-disk-passes-for-current",
-        oracles: &[StaleData, DestroyedData],
-        concerns: |case, _| {
-            matches!(case.second, Some((Timing::Write(_), Fault { part: Part::DataDisk(_), .. })))
-        },
-    },
-    // Before the first server, the log knows no generation. If the newer copy is lost then, DRBD fills its replacement from
-    // the stale one, and the two confirm each other.
-    KnownFinding {
-        name: "newer-copy-is-lost-before-the-first-generation",
-        oracles: &[StaleData],
-        concerns: |case, played| {
-            let before_replacement = played.trace.split("REPAIR owner-data-disk:returns-").next();
-            matches!(case.phase, Phase::Founding | Phase::Recovering | Phase::Updating)
-                && played.is_data_lost
-                && before_replacement.is_some_and(|trace| !trace.contains("previous: None, next"))
-        },
-    },
-    // The findings below need two faults. They cost availability, and no data.
-    //
     // Without a generation, as before the first server or on a volume that is too full for one, only DRBD's comparison can
     // vouch for a copy. If a second fault prevents that, an administrator has to force one.
     KnownFinding {

@@ -21,6 +21,13 @@ const RULES: &[(Rule, Oracle, &str)] = &[
         StaleData,
         "drbd serving owner-data-disk:stops reaction+* standby-data-disk:returns-empty",
     ),
+    (EmptyDiskWaitsForServer, StaleData, "drbd founding owner-data-disk:returns-empty"),
+    (EmptyDiskWaitsForServer, StaleData, "drbd updating owner-data-disk:returns-empty"),
+    (
+        DiskIsReadBeforeItConnects,
+        IncompleteStandby,
+        "drbd serving standby-data-disk:returns-minute-old",
+    ),
     (HandlerAsksLog, StaleData, "drbd serving replication-link:stops reaction+* owner-host:stops"),
     (
         ReservationsAreEnforced,
@@ -131,12 +138,12 @@ fn each_planted_bug_of_moving_volumes_is_found() {
         (
             GenerationNotCompared,
             StaleData,
-            "drbd serving standby-host:stops nested owner-data-disk:returns-empty",
+            "shared-disk moving+* shared-storage:returns-slightly-older",
         ),
         (
             GenerationOnlyAtMounts,
             StaleData,
-            "drbd serving standby-host:stops nested owner-data-disk:returns-empty",
+            "drbd serving standby-data-disk:stops reaction+* owner-data-disk:stops",
         ),
         (
             GranteeOutdatesPeer,
@@ -149,6 +156,12 @@ fn each_planted_bug_of_moving_volumes_is_found() {
             "drbd starting+24 standby-data-disk:stops reaction+* owner-host:stops",
         ),
         (UnconfirmedCopyGranted, StaleData, "drbd founding"),
+        (ProgressNotCompared, StaleData, "shared-disk serving shared-storage:returns-minute-old"),
+        (
+            LastReportedDiskTrusted,
+            StaleData,
+            "drbd serving standby-data-disk:stops write+* owner-data-disk:stops",
+        ),
     ];
     let mut missed = Vec::new();
     for (bug, oracle, pattern) in bugs {

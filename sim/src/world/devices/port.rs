@@ -4,11 +4,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_cluster::command::NodeIncarnation;
+use holdfast_cluster::command::{NodeIncarnation, ProgressMark};
 use holdfast_cluster::{gap, sometimes};
 use holdfast_device::{
-    AttachError, CopyPolicy, CopyState, DetachMode, DeviceError, DeviceStatus, GenerationStamp,
-    OwnershipAnswer, OwnershipQuery, StampError, VolumeDevice, VolumeGrant,
+    AttachError, CopyPolicy, CopyState, DetachMode, DeviceError, DeviceStatus, DiskFinding,
+    DiskMark, GenerationStamp, OwnershipAnswer, OwnershipQuery, StampError, VolumeDevice,
+    VolumeGrant,
 };
 use holdfast_node::moving_volumes::{MountOpener, VolumePorts};
 use holdfast_proto::types::{NodeId, VolumeId};
@@ -71,6 +72,20 @@ impl MountOpener for SimMountOpener {
         device.with_state(|state| state.write_stamp(device.host(), stamp))?;
         gap::after_reply(&DeviceStep::Stamped).await;
         Ok(())
+    }
+
+    async fn read_progress(&self) -> Result<u64, DeviceError> {
+        let device = &self.device;
+        device.wait_for_mount().await?;
+        device.with_state(|state| state.progress(device.host()))
+    }
+
+    /// No disk is restored from a snapshot here, so the mark names no place on it.
+    async fn advance_progress(&self) -> Result<ProgressMark, StampError> {
+        let device = &self.device;
+        device.wait_for_mount().await?;
+        let counter = device.with_state(|state| state.advance_progress(device.host()))?;
+        Ok(ProgressMark { counter, disk_offset: None, disk_value: 0 })
     }
 }
 
@@ -314,12 +329,17 @@ impl VolumeDevice for SimDevice {
         }
     }
 
-    async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+    async fn reconnect(
+        &self,
+        policy: CopyPolicy,
+        _: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
         self.check_helper()?;
         let host = self.host();
         self.with_state(|state| {
             let policy = state.mount(host).map_or(policy, |_| CopyPolicy::Keep);
             state.replication.iter_mut().for_each(|it| it.apply_policy(host, policy));
+            None
         })
     }
 

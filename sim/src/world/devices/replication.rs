@@ -41,6 +41,9 @@ struct DeviceCopy {
     /// The device's metadata calls the copy outdated.
     is_marked_outdated: bool,
     stamp: Option<GenerationStamp>,
+    progress: u64,
+    /// The disk is new, and no resynchronization to it has begun.
+    is_empty: bool,
     /// The start and the end of a time in which the disk completes nothing.
     hang: Option<(SimTime, SimTime)>,
 }
@@ -131,14 +134,29 @@ impl Replication {
         }
     }
 
+    pub fn progress(&self, host: u64) -> u64 {
+        self.copy(host).progress
+    }
+
+    pub fn write_progress(&mut self, host: u64, counter: u64) {
+        self.copy_mut(host).progress = counter;
+        if self.is_connected() {
+            self.copy_mut(peer_of(host)).progress = counter;
+        }
+    }
+
     pub fn hang_disk(&mut self, host: u64, now: SimTime, until: SimTime) {
         self.copy_mut(host).hang = Some((now, until));
     }
 
     /// Gives a host without power an empty disk. True if the old one is kept, because no other copy has every write.
     pub fn replace_disk(&mut self, host: u64) -> bool {
-        let empty =
-            DeviceCopy { lacks_writes: true, is_inconsistent: true, ..DeviceCopy::default() };
+        let empty = DeviceCopy {
+            lacks_writes: true,
+            is_inconsistent: true,
+            is_empty: true,
+            ..DeviceCopy::default()
+        };
         let old = std::mem::replace(self.copy_mut(host), empty);
         let peer = self.copy(peer_of(host));
         let is_needed = (peer.lacks_writes || peer.is_inconsistent) && !old.lacks_writes;
@@ -213,11 +231,18 @@ impl Replication {
         };
         let are_equal = self.copies.iter().all(|copy| !copy.has_changes && !copy.is_inconsistent);
         let target = [1, 2].into_iter().filter(|host| is_older(*host));
+        // The helper fills an empty disk only from a server. An administrator also connects it to an outdated copy here, so
+        // that the generation is needed.
+        let may_fill = |source| {
+            has_mount(source) || self.copy(source).connects_with == Some(CopyPolicy::Outdate)
+        };
         let target = target.max_by_key(|host| self.is_inconsistent(*host));
+        let target = target.filter(|host| !self.copy(*host).is_empty || may_fill(peer_of(*host)));
         self.link = match target {
             Some(target) if !has_mount(target) && !self.is_inconsistent(peer_of(target)) => {
                 sometimes!("split_brain_is_resolved_by_the_log", self.copy(target).has_changes);
                 self.copy_mut(target).is_inconsistent = true;
+                self.copy_mut(target).is_empty = false;
                 self.copy_mut(peer_of(target)).writes_alone = has_mount(peer_of(target));
                 Link::Resyncing { target, until: now + RESYNC_DURATION }
             }
@@ -233,11 +258,17 @@ impl Replication {
     }
 
     fn finish_resync(&mut self, target: u64) {
-        let DeviceCopy { lacks_writes, stamp, .. } = *self.copy(peer_of(target));
+        let DeviceCopy { lacks_writes, stamp, progress, .. } = *self.copy(peer_of(target));
         for copy in &mut self.copies {
             let DeviceCopy { connects_with, hang, .. } = *copy;
-            *copy =
-                DeviceCopy { lacks_writes, stamp, connects_with, hang, ..DeviceCopy::default() };
+            *copy = DeviceCopy {
+                lacks_writes,
+                stamp,
+                progress,
+                connects_with,
+                hang,
+                ..DeviceCopy::default()
+            };
         }
         self.link = Link::InSync;
     }

@@ -27,6 +27,7 @@ pub struct DeviceState {
     pub replaced_hosts: BTreeSet<u64>,
     /// The stamp on a disk with reservations.
     shared_stamp: Option<GenerationStamp>,
+    shared_progress: u64,
     query_count: u64,
 }
 
@@ -77,6 +78,7 @@ impl DeviceState {
             cached_by: None,
             replaced_hosts: BTreeSet::new(),
             shared_stamp: None,
+            shared_progress: 0,
             query_count: 0,
         }
     }
@@ -128,6 +130,19 @@ impl DeviceState {
             Some(replication) => replication.write_stamp(host, stamp),
             None => self.shared_stamp = Some(stamp),
         }
+    }
+
+    pub fn progress(&self, host: u64) -> u64 {
+        self.replication.as_ref().map_or(self.shared_progress, |copies| copies.progress(host))
+    }
+
+    pub fn advance_progress(&mut self, host: u64) -> u64 {
+        let counter = self.progress(host) + 1;
+        match &mut self.replication {
+            Some(replication) => replication.write_progress(host, counter),
+            None => self.shared_progress = counter,
+        }
+        counter
     }
 
     /// Marks the peer's copy if the host writes alone for clients.

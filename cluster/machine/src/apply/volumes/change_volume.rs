@@ -3,7 +3,7 @@
 use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::apply::*;
-use crate::command::{DeviceReport, GenerationChange, VolumeStep};
+use crate::command::{DeviceReport, GenerationChange, ProgressMark, VolumeStep};
 use crate::legacy::LegacyRule;
 use crate::require;
 use crate::state::{MovingVolume, OwnerPhase, VolumeOwner, limits};
@@ -46,6 +46,9 @@ impl StateTransition<'_> {
             }
             VolumeStep::RejectCopy { reason } => self.reject_copy(in_epoch()?, reason),
             VolumeStep::DistrustCopies => self.distrust_copies(record?),
+            VolumeStep::RecordProgress { mark } => self.record_progress(in_epoch()?, *mark),
+            VolumeStep::RecordRestoredCopy => self.record_restored_copy(record?),
+            VolumeStep::RecordInvalidatedCopy => self.record_invalidated_copy(record?),
         }
     }
 
@@ -61,7 +64,14 @@ impl StateTransition<'_> {
     fn report_device(&mut self, id: VolumeId, report: &DeviceReport) -> StepResult {
         let mut volume = self.volume_for_report(id, report)?;
         let earlier = volume.store_report(self.submitter(), report);
+        let was_generation_due = volume.is_generation_due;
         volume.review_copy(self.submit.node, earlier.as_ref());
+        if !self.state.has_legacy_rule(LegacyRule::DoubtfulCopiesAreTrusted) {
+            match earlier {
+                None => volume.review_new_host(self.submit.node),
+                Some(earlier) => volume.review_order_of_failures(&earlier, was_generation_due),
+            }
+        }
         self.store_volume(volume);
         Ok(())
     }
@@ -152,7 +162,7 @@ impl StateTransition<'_> {
     fn reject_copy(&mut self, mut volume: MovingVolume, reason: &str) -> StepResult {
         check_reason(Some(reason))?;
         let owner = self.own_grant(&volume, &[OwnerPhase::Attaching, OwnerPhase::Resuming])?;
-        volume.reject_copy(owner.incarnation.node, reason);
+        volume.reject_copy(owner.incarnation.node, Some(reason));
         self.revoke_volume(volume);
         Ok(())
     }
@@ -164,6 +174,30 @@ impl StateTransition<'_> {
     ) -> StepResult {
         self.own_grant(&volume, &[OwnerPhase::Serving, OwnerPhase::Draining])?;
         volume.advance_generation(generation)?;
+        self.store_volume(volume);
+        Ok(())
+    }
+
+    fn record_progress(&mut self, mut volume: MovingVolume, mark: ProgressMark) -> StepResult {
+        self.own_grant(&volume, &[OwnerPhase::Serving, OwnerPhase::Draining])?;
+        volume.record_progress(mark);
+        self.store_volume(volume);
+        Ok(())
+    }
+
+    fn record_restored_copy(&mut self, mut volume: MovingVolume) -> StepResult {
+        require!(self.state.is_active(self.submitter()), CommandRefusal::NodeGone);
+        // The mount of an owner compares the copy, and a forced grant may have accepted it since the disk was read.
+        require!(volume.phase_of(self.submitter()).is_none(), CommandRefusal::InUse);
+        // Without a failure, a mount may still try the copy, and its result counts more than a block of the disk.
+        volume.reject_copy(self.submit.node, None);
+        self.store_volume(volume);
+        Ok(())
+    }
+
+    fn record_invalidated_copy(&mut self, mut volume: MovingVolume) -> StepResult {
+        require!(self.state.is_active(self.submitter()), CommandRefusal::NodeGone);
+        volume.record_invalidation(self.submit.node);
         self.store_volume(volume);
         Ok(())
     }

@@ -5,7 +5,7 @@
 
 use holdfast_proto::types::NodeId;
 
-use crate::command::{DeviceReport, GenerationChange, NodeIncarnation};
+use crate::command::{DeviceReport, GenerationChange, NodeIncarnation, ProgressMark};
 use crate::outcome::CommandRefusal;
 use crate::sometimes;
 use crate::state::{CopyStatus, MovingVolume, VolumeHost};
@@ -27,12 +27,13 @@ impl MovingVolume {
                 let earlier = self.hosts[at].clone();
                 let failure =
                     earlier.failure.clone().filter(|_| earlier.incarnation == incarnation);
-                self.hosts[at] = VolumeHost { incarnation, report, copy: earlier.copy, failure };
+                self.hosts[at] = VolumeHost { incarnation, report, failure, ..earlier };
                 Some(earlier)
             }
             Err(at) => {
                 let copy = CopyStatus::Current;
-                self.hosts.insert(at, VolumeHost { incarnation, report, copy, failure: None });
+                let host = VolumeHost { incarnation, report, copy, failure: None, progress: None };
+                self.hosts.insert(at, host);
                 None
             }
         }
@@ -74,6 +75,42 @@ impl MovingVolume {
         }
     }
 
+    /// The disk of a host without an earlier record may be a snapshot of any age, with a wrong record of its changes.
+    pub(super) fn review_new_host(&mut self, node: NodeId) {
+        // Founders, and the hosts of a recovered cluster, have to connect so that the device compares their copies.
+        let is_founder = self.generation.is_none() && !self.has_current_data();
+        let progress = self.progress;
+        let Some(host) = self.host_mut(node).filter(|host| host.report.is_replicated) else {
+            return;
+        };
+        // A copy that is connected already has stayed so while the host's node was replaced.
+        if !is_founder && !host.report.is_confirmed_by_peer {
+            (host.copy, host.progress) = (CopyStatus::Rejected, progress);
+        }
+    }
+
+    /// Reports of failed disks arrive in any order. So the last current copy may have failed first, and its peer may have
+    /// gone on within the same generation. `earlier` is the record that a report has just replaced.
+    pub(super) fn review_order_of_failures(
+        &mut self,
+        earlier: &VolumeHost,
+        was_generation_due: bool,
+    ) {
+        let Some(host) = self.host(earlier.incarnation.node) else { return };
+        let has_failed = earlier.copy == CopyStatus::Current && host.copy == CopyStatus::Unverified;
+        // A connected peer may have caught up without a report.
+        let had_peer =
+            earlier.incarnation == host.incarnation && earlier.report.is_confirmed_by_peer;
+        // A rejected copy has not been in use, and does not connect without a server.
+        let may_peer_be_newer =
+            (was_generation_due || had_peer) && self.hosts.len() > 1 && !self.has_rejected_copy();
+        if has_failed && may_peer_be_newer && self.current_copies().next().is_none() {
+            self.is_newer_copy_unknown = true;
+            self.copy_revision += 1;
+            self.hosts.iter_mut().for_each(|host| host.report.is_confirmed_by_peer = false);
+        }
+    }
+
     /// The owner may write without its peer from now on. A grantee that fails before it serves has acknowledged nothing, so
     /// the other copies stay current until then.
     pub(super) fn record_owner_alone(&mut self, owner: NodeId, has_served: bool) {
@@ -95,6 +132,7 @@ impl MovingVolume {
                 status => status,
             };
         }
+        self.is_newer_copy_unknown = false;
         self.require_new_generation();
     }
 
@@ -118,7 +156,14 @@ impl MovingVolume {
         // A copy that has fallen behind since the owner read the revision may have received the new generation first.
         self.is_generation_due = change.copy_revision != self.copy_revision;
         sometimes!("copy_falls_behind_while_a_generation_is_written", self.is_generation_due);
+        self.is_newer_copy_unknown &= self.is_generation_due;
         Ok(())
+    }
+
+    pub(super) fn record_progress(&mut self, mark: ProgressMark) {
+        self.progress = Some(mark);
+        let current = self.hosts.iter_mut().filter(|host| host.copy == CopyStatus::Current);
+        current.for_each(|host| host.progress = Some(mark));
     }
 
     /// A host has seen that the device calls both copies equal, and one of them is current.
@@ -131,7 +176,7 @@ impl MovingVolume {
                 CopyStatus::Rejected => host.failure = None,
                 CopyStatus::Current | CopyStatus::Unverified | CopyStatus::Outdated => {}
             }
-            host.copy = CopyStatus::Current;
+            (host.copy, host.progress) = (CopyStatus::Current, self.progress);
         }
     }
 
@@ -150,18 +195,26 @@ impl MovingVolume {
         hosts.for_each(|host| host.failure = None);
     }
 
-    pub(super) fn reject_copy(&mut self, node: NodeId, reason: &str) {
+    pub(super) fn reject_copy(&mut self, node: NodeId, failure: Option<&str>) {
         sometimes!("copy_of_another_generation_is_rejected");
         self.copy_revision += 1;
         if let Some(host) = self.host_mut(node) {
             host.copy = CopyStatus::Rejected;
-            host.failure = Some(reason.to_owned());
+            host.failure = failure.map(str::to_owned);
         }
     }
 
-    /// An administrator has declared the node's data the volume's, whatever generation it has.
+    /// The device knows what the copy lacks again, so an interrupted resynchronization need not begin anew.
+    pub(super) fn record_invalidation(&mut self, node: NodeId) {
+        if let Some(host) = self.host_mut(node).filter(|host| host.copy == CopyStatus::Rejected) {
+            (host.copy, host.failure) = (CopyStatus::Outdated, None);
+        }
+    }
+
+    /// An administrator has declared the node's data the volume's, whatever generation and mark it has.
     pub(super) fn accept_copy(&mut self, node: NodeId) {
-        self.generation = None;
+        (self.generation, self.progress, self.is_newer_copy_unknown) = (None, None, false);
+        self.host_mut(node).into_iter().for_each(|host| host.progress = None);
         if self.is_replicated() {
             self.set_copy(node, CopyStatus::Current);
             self.outdate_peers_of(node);
@@ -169,6 +222,7 @@ impl MovingVolume {
         }
     }
 
+    /// The marks stay: entries that the log has lost could only have raised them.
     pub(super) fn distrust_copies(&mut self) {
         self.generation = None;
         self.copy_revision += 1;

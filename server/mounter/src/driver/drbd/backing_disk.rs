@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_device::DeviceError;
+use holdfast_device::{DeviceError, DiskMark};
 
+use super::DrbdDriver;
+use super::metadata::{self, Metadata};
 use super::status::{Disk, Status};
-use super::{DrbdDriver, metadata};
 use crate::host::Instant;
 
 /// Between attempts to attach a disk that seems empty. Each takes a lock that `drbdadm create-md` needs too.
@@ -19,6 +20,10 @@ pub struct BackingDisk {
     is_attached: bool,
     /// Whether the last probe has found DRBD's metadata. Known only while the disk is not attached.
     has_metadata: Option<bool>,
+    /// The mark of the node's last request to connect. `None` before the first request.
+    required_mark: Option<Option<DiskMark>>,
+    /// Whether the last probe has found that mark. Known only while a disk with metadata is not attached.
+    has_mark: Option<bool>,
     /// When and why the last start of the resource has failed.
     start_failure: Option<(Instant, DeviceError)>,
 }
@@ -36,12 +41,16 @@ impl BackingDisk {
         self.is_attached =
             status.is_some_and(|it| !matches!(it.disk, Disk::Missing | Disk::Unknown));
         if self.is_attached {
-            (self.has_metadata, self.start_failure) = (None, None);
+            (self.has_metadata, self.has_mark, self.start_failure) = (None, None, None);
         }
     }
 
     pub fn note_start_failure(&mut self, error: DeviceError, now: Instant) {
         self.start_failure = Some((now, error));
+    }
+
+    pub fn note_required_mark(&mut self, mark: Option<DiskMark>) {
+        self.required_mark = Some(mark);
     }
 
     pub fn path(&self) -> Option<PathBuf> {
@@ -77,11 +86,16 @@ impl BackingDisk {
                 "has lost {disk}, which can be read again. Check the kernel log. To go on with this disk, run `drbdadm \
                  down {resource}`. The node then starts the resource with it"
             ),
-            (Some(true), Some(_)) => format!(
+            // An attach on a connected primary starts the resynchronization at once, so the advice waits for the comparison.
+            (Some(true), Some(_)) if self.has_mark == Some(false) => format!(
+                "has lost {disk}, which now has older data than before. To fill it from the other host, run `drbdadm \
+                 create-md --force {resource}` and `drbdadm attach {resource}`"
+            ),
+            (Some(true), Some(_)) if self.has_mark == Some(true) => format!(
                 "has lost {disk}, which can be read again. Check the kernel log. To go on with this disk, run `drbdadm \
                  attach {resource}`"
             ),
-            (None, Some(_)) => format!("has lost {disk}. Check the disk and the kernel log"),
+            (_, Some(_)) => format!("has lost {disk}. Check the disk and the kernel log"),
             (_, None) => match &self.start_failure {
                 None => "is down. The node starts it automatically".to_owned(),
                 Some((_, error)) => {
@@ -108,19 +122,55 @@ impl DrbdDriver {
     }
 
     pub(super) fn probe_backing_disk(&self, disk: &Path) -> Result<(), DeviceError> {
-        let outcome = self.host.probe(disk).and_then(|()| self.find_metadata());
-        self.backing_disk.lock().has_metadata = outcome.clone().unwrap_or(None);
+        let outcome = self.host.probe(disk).and_then(|()| self.read_detached_disk());
+        let mut known = self.backing_disk.lock();
+        (known.has_metadata, known.has_mark) = outcome.clone().unwrap_or_default();
         outcome.map(drop)
     }
 
-    fn find_metadata(&self) -> Result<Option<bool>, DeviceError> {
-        let layout = {
+    /// Whether the disk has metadata, and whether it has the required mark.
+    fn read_detached_disk(&self) -> Result<(Option<bool>, Option<bool>), DeviceError> {
+        let (layout, required_mark) = {
             let known = self.backing_disk.lock();
-            known.layout.clone().filter(|_| !known.is_attached)
+            (known.layout.clone().filter(|_| !known.is_attached), known.required_mark)
         };
-        layout
-            .map(|it| metadata::exists(self.host, &it.metadata_disk, &it.metadata_index))
-            .transpose()
+        let Some(layout) = layout else { return Ok((None, None)) };
+        let metadata = metadata::read(self.host, &layout.metadata_disk, &layout.metadata_index)?;
+        let has_mark = match (metadata, required_mark) {
+            (Metadata::Used, Some(mark)) => Some(self.has_reached(mark)?),
+            // DRBD copies all blocks to such a disk.
+            (Metadata::New, _) => Some(true),
+            (Metadata::Missing | Metadata::Used, _) => None,
+        };
+        Ok((Some(metadata != Metadata::Missing), has_mark))
+    }
+
+    pub(super) fn is_disk_new(&self) -> Result<bool, DeviceError> {
+        let Layout { metadata_disk, metadata_index, .. } = self.layout()?;
+        Ok(metadata::read(self.host, &metadata_disk, &metadata_index)? == Metadata::New)
+    }
+
+    /// True unless the disk is older than `mark`.
+    pub(super) fn has_reached(&self, mark: Option<DiskMark>) -> Result<bool, DeviceError> {
+        let Some(mark) = mark else { return Ok(true) };
+        let disk = self.layout()?.disk;
+        // The disk may be a snapshot from before the volume has grown.
+        if self.host.size_bytes(&disk).is_some_and(|size| size <= mark.offset) {
+            return Ok(false);
+        }
+        Ok(mark.is_reached_in(&self.host.read_block(&disk, mark.block_offset())?))
+    }
+
+    fn layout(&self) -> Result<Layout, DeviceError> {
+        if self.backing_disk.lock().layout.is_none() {
+            self.read_layout()?;
+        }
+        let resource = &self.resource;
+        self.backing_disk.lock().layout.clone().ok_or_else(|| {
+            DeviceError(format!(
+                "The file of the DRBD resource {resource} names no disk for this host. Add one."
+            ))
+        })
     }
 }
 
@@ -154,5 +204,12 @@ mod tests {
         assert!(!disk.is_start_due(Instant::now()));
         status.is_primary = true;
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm create-md r0", "drbdadm attach r0"]);
+
+        disk.has_metadata = Some(true);
+        assert_eq!(commands(&disk, Some(&status)), [""; 0]);
+        disk.has_mark = Some(true);
+        assert_eq!(commands(&disk, Some(&status)), ["drbdadm attach r0"]);
+        disk.has_mark = Some(false);
+        assert_eq!(commands(&disk, Some(&status))[0], "drbdadm create-md --force r0");
     }
 }

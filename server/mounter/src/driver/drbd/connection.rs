@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_device::{CopyPolicy, DeviceError};
+use holdfast_device::{CopyPolicy, DeviceError, DiskFinding, DiskMark};
 
 use super::status::{Connection, Disk, Status};
 use super::{DrbdDriver, LoadedModule, Version, loaded_version};
@@ -117,15 +117,23 @@ impl History {
 }
 
 impl DrbdDriver {
-    pub(super) fn follow_policy(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+    pub(super) fn follow_policy(
+        &self,
+        policy: CopyPolicy,
+        mark: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
+        self.backing_disk.lock().note_required_mark(mark);
         self.withdraw_discard(policy)?;
-        let Some(status) = self.start_if_needed()? else { return Ok(()) };
+        let Some(status) = self.start_if_needed()? else { return Ok(None) };
+        let (policy, finding) = self.check_disk(&status, policy, mark)?;
         let steps = {
             let mut history = self.history.lock();
             history.note_policy(&status, policy);
             history.plan(&status, policy, self.host.now())
         };
-        steps.into_iter().try_for_each(|step| self.carry_out(step, &status))
+        steps.into_iter().try_for_each(|step| self.carry_out(step, &status))?;
+        let invalidated = self.history.lock().is_overwritten.then_some(DiskFinding::Invalidated);
+        Ok(finding.or(invalidated).filter(|_| mark.is_some()))
     }
 
     /// DRBD 9 keeps `--discard-my-data` over a disconnect and a connect without it. Only a promotion, a comparison of the two

@@ -1,4 +1,4 @@
-//! Tells a disk with DRBD's metadata from an empty one. Unlike drbdmeta, it takes no lock that would make an
+//! Tells whether a disk has DRBD's metadata, and whether that has ever described data. Unlike drbdmeta, it takes no lock that would make an
 //! administrator's `drbdadm create-md` fail.
 
 use std::path::Path;
@@ -11,14 +11,32 @@ use crate::host::block_device::BLOCK_BYTES;
 const MAGIC_OFFSET: usize = 60;
 /// The first bytes of the magic number, which all versions share.
 const MAGIC_PREFIX: [u8; 3] = [0x83, 0x74, 0x02];
+const CURRENT_UUID_OFFSET: usize = 8;
+/// The current UUID after `drbdadm create-md`, in all versions.
+const UUID_JUST_CREATED: [u8; 8] = 4_u64.to_be_bytes();
 /// The space for each index on a disk with the metadata of several resources.
 const SLOT_BYTES: u64 = 128 << 20;
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Metadata {
+    Missing,
+    /// The disk has been neither filled nor promoted since its metadata was created.
+    New,
+    Used,
+}
+
 /// `index` is what `drbdadm sh-md-idx` prints: `internal`, `flexible` or a number.
-pub fn exists(host: &dyn Host, disk: &Path, index: &str) -> Result<bool, DeviceError> {
+pub fn read(host: &dyn Host, disk: &Path, index: &str) -> Result<Metadata, DeviceError> {
     let size = host.size_bytes(disk).unwrap_or_default();
-    let Some(offset) = superblock_offset(index, size) else { return Ok(false) };
-    Ok(host.read_block(disk, offset)?[MAGIC_OFFSET..].starts_with(&MAGIC_PREFIX))
+    let Some(offset) = superblock_offset(index, size) else { return Ok(Metadata::Missing) };
+    let block = host.read_block(disk, offset)?;
+    Ok(if !block[MAGIC_OFFSET..].starts_with(&MAGIC_PREFIX) {
+        Metadata::Missing
+    } else if block[CURRENT_UUID_OFFSET..].starts_with(&UUID_JUST_CREATED) {
+        Metadata::New
+    } else {
+        Metadata::Used
+    })
 }
 
 fn superblock_offset(index: &str, disk_bytes: u64) -> Option<u64> {

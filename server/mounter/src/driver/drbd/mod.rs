@@ -7,6 +7,7 @@ mod backing_disk;
 mod comparison;
 pub mod configuration;
 mod connection;
+mod disk_check;
 mod metadata;
 mod peer_timeout;
 mod proc_file;
@@ -17,7 +18,9 @@ mod version;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use holdfast_device::{CopyPolicy, CopyState, DetachMode, DeviceError, VolumeGrant};
+use holdfast_device::{
+    CopyPolicy, CopyState, DetachMode, DeviceError, DiskFinding, DiskMark, VolumeGrant,
+};
 use parking_lot::Mutex;
 
 use self::backing_disk::BackingDisk;
@@ -359,8 +362,12 @@ impl Driver for DrbdDriver {
         Ok(())
     }
 
-    fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
-        self.follow_policy(policy)
+    fn reconnect(
+        &self,
+        policy: CopyPolicy,
+        mark: Option<DiskMark>,
+    ) -> Result<Option<DiskFinding>, DeviceError> {
+        self.follow_policy(policy, mark)
     }
 
     fn comparison_state(&self) -> Result<ComparisonState, DeviceError> {

@@ -195,7 +195,7 @@ impl Status {
             ),
             (Disk::Inconsistent, _) => {
                 "is inconsistent on this host, and must catch up with its peer. Check that the other host runs, and \
-                 has its disk"
+                 has its disk. An empty disk is filled only while the other host serves"
                     .to_owned()
             }
             (Disk::Unknown, _) => "is attaching its disk. Wait a moment".to_owned(),
