@@ -121,6 +121,7 @@ CASES = [
     Case("only copy", "returns empty", "starting", DRBD, stale_copies.only_current_disk_is_replaced, OUTAGE),
     Case("only copy", "is given up", "starting", DRBD, stale_copies.older_copy_is_forced, OUTAGE),
     Case("only copy", "has a new node", "starting", DRBD, stale_copies.only_current_host_gets_new_id, OUTAGE),
+    Case("standby disk", "is restored", "starting", MIRRORS, stale_copies.standby_disk_is_restored, OUTAGE),
     Case("older copy", "is recovered", "starting", DRBD, stale_copies.recovery_on_stale_standby, OUTAGE),
     Case("older copy", "is set up", "starting", DRBD, stale_copies.setup_on_disconnected_pair, start=Start.EMPTY_DISKS),
     Case("older copy", "is updated", "starting", DRBD, stale_copies.older_copy_is_updated, OUTAGE, Start.RELEASE_0_4),

@@ -58,6 +58,15 @@ class Disk:
         self.erase()
         self.work()
 
+    def take_snapshot(self) -> Path:
+        snapshot = self.file.with_name(f"{self.file.name}.snapshot")
+        subprocess.run(["cp", "--sparse=always", self.file, snapshot], check=True)
+        return snapshot
+
+    def restore(self, snapshot: Path) -> None:
+        """For a disk whose host is off."""
+        snapshot.replace(self.file)
+
     def damage(self, data: bytes) -> None:
         """Changes the first occurrence of the data, behind the back of the host."""
         with self.file.open("r+b") as file, mmap.mmap(file.fileno(), 0) as content:

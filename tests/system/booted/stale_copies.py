@@ -24,6 +24,8 @@ from .trial import Trial
 
 # How long a cluster is watched in a state that it must not leave by itself.
 WATCH_SECONDS = 40
+# How long the client writes after a snapshot. A younger one may go unnoticed.
+SNAPSHOT_AGE_SECONDS = 25
 
 
 def leave_standby_behind(trial: Trial) -> None:
@@ -52,18 +54,45 @@ def force_standby(trial: Trial, command: str, consent: str) -> None:
 
 
 def only_current_disk_is_replaced(trial: Trial) -> None:
-    """DRBD would fill the empty disk from the older copy, and call both up to date."""
+    """Connected by hand, DRBD fills the empty disk from the older copy, and calls both up to date."""
     leave_standby_behind(trial)
     trial.owner.data_disk.erase()
     boot(*trial.site.servers)
     trial.expect_report(time.monotonic(), "volume 1")
     wait_until("the new disk gets metadata", lambda: trial.owner.attempt("drbdadm create-md r0").status == 0, 60, 3)
+    wait_until("the node starts the resource", lambda: trial.owner.succeeds("drbdadm dstate r0 | grep ^Incons"), 60)
+    time.sleep(5)
+    trial.check(trial.owner.run("drbdadm cstate r0") == "StandAlone", "the node connects the empty disk")
     trial.owner.attempt("drbdadm adjust r0")
     expect_no_service(trial.site.servers)
     trial.expect_report(time.monotonic(), "volume 1")
     force_standby(trial, f"holdfast volume force 1 --node {trial.standby.number}", "--accept-data-loss")
     trial.follow_advice(trial.owner)
     trial.start_client()
+
+
+def standby_disk_is_restored(trial: Trial) -> None:
+    """The snapshot has the log's generation, and DRBD takes it for the disk that it has left."""
+    owner, standby = trial.owner, trial.standby
+    snapshot = standby.data_disk.take_snapshot()
+    time.sleep(SNAPSHOT_AGE_SECONDS)
+    trial.expect_service()
+    trial.expect_same_grant()
+    on_each(trial.site.members, Host.cut_power)
+    standby.data_disk.restore(snapshot)
+    assert not standby.data_disk.contains(trial.writer.acknowledged[-1]), "the snapshot lacks no write"
+
+    boot(trial.arbiter, standby)
+    finding = "journalctl -b -u holdfast | grep 'older than it has been'"
+    wait_until("the helper recognizes the disk", lambda: standby.attempt(finding).status == 0, 60, 2)
+    trial.expect_report(time.monotonic(), "No node can serve volume 1", "its copy is out of date")
+    assert not serves(standby.address), "the restored disk is served"
+    owner.boot()
+    trial.expect_service()
+    trial.site.await_health()
+    # The client's writes are read back from the disk that was restored.
+    trial.arbiter.run("holdfast volume move 1")
+    trial.site.await_owner(standby)
 
 
 def older_copy_is_forced(trial: Trial) -> None:

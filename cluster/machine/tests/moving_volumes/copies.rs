@@ -12,11 +12,11 @@ use super::{next_generation, report, report_with};
 
 const REFUSED: Outcome = Outcome::Refused(CommandRefusal::NotFound);
 
-fn disconnected() -> VolumeStep {
+pub fn disconnected() -> VolumeStep {
     report_with(|_| {})
 }
 
-fn behind() -> VolumeStep {
+pub fn behind() -> VolumeStep {
     report_with(|report| report.is_behind = true)
 }
 
@@ -31,7 +31,7 @@ impl TestCluster {
         cluster
     }
 
-    fn copies(&self) -> [CopyStatus; 2] {
+    pub fn copies(&self) -> [CopyStatus; 2] {
         [1, 2].map(|node| self.volume().copy_status(NodeId(node)))
     }
 }

@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod copies;
+mod doubtful_disks;
 mod search;
 
 use std::net::IpAddr;
