@@ -121,6 +121,7 @@ fn cluster_limits() -> String {
         ("snapshots that Holdfast has made", cluster::SNAPSHOTS),
         ("schedules of snapshots", cluster::SNAPSHOT_SCHEDULES),
         ("snapshots that all schedules keep", cluster::SCHEDULED_SNAPSHOTS),
+        ("bytes in the note of a snapshot", cluster::SNAPSHOT_TEXT_BYTES),
         ("shadow copy sets", cluster::SHADOW_COPY_SETS),
         ("shares in a shadow copy set", cluster::SHADOW_COPIES),
         ("users", cluster::USERS),

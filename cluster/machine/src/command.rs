@@ -50,7 +50,8 @@ pub use share_host::{DirectoryLeases, InvalidMode};
 pub use share_policy::{InvalidPolicy, SharePolicy};
 pub use share_settings::ShareSettings;
 pub use volume_snapshots::{
-    ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule, SnapshotStep,
+    ShadowCopyStep, SnapshotId, SnapshotOmission, SnapshotOmissions, SnapshotOrigin,
+    SnapshotSchedule, SnapshotStep,
 };
 pub use volume_trouble::{VolumeTrouble, VolumeTroubleKind};
 

@@ -7,7 +7,7 @@
 //! There is one version for each release. A node serves only from [`RELEASE_0_5`] on, and until then proposes only what changes or
 //! repairs the membership. The module `legacy` has the rules with which it replays the logs of older releases.
 
-use crate::command::{ClusterCommand, Command, VolumeStep};
+use crate::command::{ClusterCommand, Command, SnapshotStep, VolumeStep};
 
 /// The version with which every log begins. The founders activate their own before they serve.
 pub const FIRST: u32 = 1;
@@ -59,6 +59,11 @@ impl ClusterCommand {
                     | VolumeStep::RecordInvalidatedCopy,
                 ..
             } => RELEASE_0_6,
+            ChangeSnapshot {
+                step: SnapshotStep::RecordOmissions { .. } | SnapshotStep::Annotate { .. },
+                ..
+            }
+            | CountDay { .. } => RELEASE_0_6,
             AddAddress { .. }
             | AddConsoleToken { .. }
             | ChangeMembers { .. }

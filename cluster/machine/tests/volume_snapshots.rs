@@ -7,10 +7,13 @@ use holdfast_machine::command::{
     ClusterCommand, Command, ShadowCopyStep, ShareSettings, SnapshotId, SnapshotOrigin,
     SnapshotSchedule, SnapshotStep,
 };
-use holdfast_machine::outcome::CommandRefusal::{InUse, InvalidDeviceState};
+use holdfast_machine::encoding::{decode_snapshot, encode_snapshot};
+use holdfast_machine::outcome::CommandRefusal::{
+    InUse, InvalidDeviceState, InvalidParameter, OldVersion,
+};
 use holdfast_machine::outcome::Outcome::{self, Done, Refused};
-use holdfast_machine::state::ShadowCopy;
-use holdfast_machine::version::NEWEST;
+use holdfast_machine::state::{ShadowCopy, limits};
+use holdfast_machine::version::{NEWEST, RELEASE_0_5};
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
 
 use common::replica::TestReplica;
@@ -98,6 +101,51 @@ fn a_snapshot_with_a_time_in_the_future_does_not_stop_its_schedule() {
     replica.take(1_000_000, EVERY_MINUTE);
     replica.take(0, EVERY_MINUTE);
     assert_eq!(replica.state.obsolete_snapshots(), [at(1_000_000)]);
+}
+
+#[test]
+fn a_clock_that_is_set_back_does_not_stop_a_schedule() {
+    for (version, expected) in [(RELEASE_0_5, Refused(InUse)), (NEWEST, Done)] {
+        let mut replica = TestReplica::at_version(version);
+        replica.schedule(5);
+        for seconds in [0, 60, 120] {
+            replica.take(seconds, EVERY_MINUTE);
+        }
+        assert_eq!(replica.begin(61, EVERY_MINUTE), expected);
+    }
+}
+
+#[test]
+fn a_kept_snapshot_is_not_deleted_and_displaces_no_other() {
+    let keep = |kept| SnapshotStep::Annotate { note: None, kept: Some(kept) };
+    let mut replica = TestReplica::at_version(NEWEST);
+    replica.schedule(1);
+    replica.take(0, EVERY_MINUTE);
+    replica.take(60, EVERY_MINUTE);
+    assert_eq!(replica.snapshot_step(60, keep(true)), Done);
+    assert_eq!(replica.state.obsolete_snapshots(), []);
+    replica.take(120, EVERY_MINUTE);
+    assert_eq!(replica.state.obsolete_snapshots(), [at(0)]);
+    assert_eq!(replica.snapshot_step(60, SnapshotStep::BeginDeletion), Refused(InUse));
+    assert_eq!(decode_snapshot(&encode_snapshot(&replica.state)).unwrap(), replica.state);
+    assert_eq!(replica.snapshot_step(60, keep(false)), Done);
+    assert_eq!(replica.state.obsolete_snapshots(), [at(60), at(0)]);
+}
+
+#[test]
+fn a_note_is_one_short_line_and_needs_the_new_version() {
+    let long = "x".repeat(limits::SNAPSHOT_TEXT_BYTES + 1);
+    for (version, note, expected) in [
+        (NEWEST, &long[1..], Done),
+        (NEWEST, &long, Refused(InvalidParameter)),
+        (NEWEST, "a\u{1b}[31m", Refused(InvalidParameter)),
+        (RELEASE_0_5, "a", Refused(OldVersion)),
+    ] {
+        let mut replica = TestReplica::at_version(version);
+        replica.take(0, SnapshotOrigin::Manual);
+        let step = SnapshotStep::Annotate { note: Some(note.to_owned()), kept: None };
+        assert_eq!(replica.snapshot_step(0, step), expected, "{note}");
+    }
 }
 
 #[test]

@@ -39,6 +39,7 @@ mod settings;
 mod share_access;
 
 mod size_limit;
+mod snapshot_records;
 mod socket;
 mod state_view;
 mod status;

@@ -14,6 +14,7 @@ use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStat
 use holdfast_cluster::version;
 use holdfast_host::build_info;
 use holdfast_host::fence::{FenceEvidence, FenceFailure, FenceHistory, FenceRecord};
+use holdfast_node::snapshots;
 use holdfast_node::{Node, storage_health};
 use holdfast_proto::pb::doctor::{Serving, VolumeCondition};
 use holdfast_proto::types::{NodeId, VolumeId};
@@ -24,6 +25,7 @@ use super::pb::contact::State;
 use super::pb::fencing::Means;
 use super::pb::node::Standing;
 use super::service::{JoinedNode, VolumesView};
+use super::snapshot_records;
 use super::{addresses, moving_volumes, nodes, pb, peer_responder};
 
 /// Maximum number of one node's delegated directories that the status lists.
@@ -198,6 +200,8 @@ fn build_status(
         machine_version: version::NEWEST,
         active_machine_version: state.version(),
         missing_volumes: Vec::new(),
+        incomplete_snapshots: snapshot_records::incomplete(&state),
+        future_snapshots: snapshot_records::in_future(&state, snapshots::now(&joined.node)),
         volumes_with_other_storage: volumes_with_other_storage(cluster, &state),
         unfit_volumes: state
             .unfit_volumes()

@@ -50,3 +50,6 @@ pub const ADDRESS_MOVES_AT_FENCE: u32 = 24;
 pub const FORWARDED_CHANGES: u32 = 24;
 pub const SYNCS_AFTER_A_PROCESS: u32 = 25;
 pub const TOLERANT_RECONNECTS: u32 = 25;
+pub const SNAPSHOT_NOTES: u32 = 25;
+pub const LAST_SNAPSHOT_DECIDES: u32 = 25;
+pub const COUNTED_DAYS: u32 = 25;

@@ -45,6 +45,7 @@ impl StateTransition<'_> {
             ClusterCommand::ChangeSnapshot { snapshot, attempt, step } => {
                 self.change_snapshot(*snapshot, *attempt, step)
             }
+            ClusterCommand::CountDay { day } => self.count_day(*day),
             ClusterCommand::ChangeShadowCopySet { set, step } => {
                 self.change_shadow_copy_set(*set, step)
             }

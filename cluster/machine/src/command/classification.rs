@@ -40,6 +40,7 @@ impl ClusterCommand {
             | ClusterCommand::ChangePassword { .. }
             | ClusterCommand::SetSnapshotSchedule { .. }
             | ClusterCommand::ChangeSnapshot { .. }
+            | ClusterCommand::CountDay { .. }
             | ClusterCommand::ChangeShadowCopySet { .. }
             | ClusterCommand::JudgeVolume { .. }
             | ClusterCommand::RecordVolumeGuid { .. }

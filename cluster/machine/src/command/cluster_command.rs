@@ -115,6 +115,10 @@ pub enum ClusterCommand {
         attempt: u64,
         step: SnapshotStep,
     },
+    /// A node has seen this date, in days since 1970. Recycle bins expire by the number of such dates.
+    CountDay {
+        day: u32,
+    },
     ChangeShadowCopySet {
         set: Guid,
         step: ShadowCopyStep,

@@ -2,6 +2,8 @@
 
 use holdfast_proto::types::{FileTime, Guid, ShareId, VolumeId};
 
+use crate::state::limits;
+
 /// A volume has at most one snapshot for each second, because clients name previous versions by that.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SnapshotId {
@@ -43,6 +45,49 @@ pub enum SnapshotStep {
     MarkObsolete,
     /// The storage has nothing of the snapshot.
     Forget,
+    /// Precedes `MarkReady` if the snapshot is incomplete.
+    RecordOmissions {
+        omissions: SnapshotOmissions,
+    },
+    /// Changes a snapshot that is ready. `None` leaves a value as it is.
+    Annotate {
+        note: Option<String>,
+        kept: Option<bool>,
+    },
+}
+
+impl SnapshotStep {
+    /// False if a text or list of the step exceeds its limit, or a note is not one printable line.
+    pub fn is_valid(&self) -> bool {
+        match self {
+            SnapshotStep::RecordOmissions { omissions: SnapshotOmissions { first, count } } => {
+                let mut texts =
+                    first.iter().flat_map(|omission| [&omission.path, &omission.reason]);
+                first.len() <= limits::SNAPSHOT_OMISSIONS.min(*count as usize)
+                    && texts.all(|text| text.len() <= limits::SNAPSHOT_TEXT_BYTES)
+            }
+            SnapshotStep::Annotate { note: Some(note), .. } => {
+                note.len() <= limits::SNAPSHOT_TEXT_BYTES && !note.contains(char::is_control)
+            }
+            _ => true,
+        }
+    }
+}
+
+/// The subvolumes that a snapshot lacks.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct SnapshotOmissions {
+    pub first: Vec<SnapshotOmission>,
+    /// Includes those beyond `first`.
+    pub count: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct SnapshotOmission {
+    /// From the volume's root.
+    pub path: String,
+    /// Cause and remedy.
+    pub reason: String,
 }
 
 /// What a method of [MS-FSRVP] 3.1.4 changes.

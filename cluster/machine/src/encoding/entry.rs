@@ -114,6 +114,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     ChangePassword(pb::ChangePassword) { user: bare, old: msg, new: msg },
     SetSnapshotSchedule(pb::SetSnapshotSchedule) { schedule: msg },
     ChangeSnapshot(pb::ChangeSnapshot) { snapshot: msg, attempt: bare, step: msg },
+    CountDay(pb::CountDay) { day: bare },
     ChangeShadowCopySet(pb::ChangeShadowCopySet) { set: bare, step: msg },
     JudgeVolume(pb::JudgeVolume) { volume: bare, unfit: opt },
     RecordCoherence(pb::RecordCoherence) { volume: bare, result: opt },

@@ -33,7 +33,8 @@ record!(ClusterInfo => pb::ClusterInfo {
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
     domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many,
     machine_account: default,
-    console_tokens: many, staged_settings: opt, privileges: many, snapshots: default
+    console_tokens: many, staged_settings: opt, privileges: many, snapshots: default,
+    counted_days: many
 });
 record!(PrivilegeGrant => pb::PrivilegeGrant { sid: msg, privileges: bare });
 record!(MachineAccount => pb::MachineAccount {

@@ -7,7 +7,10 @@ use holdfast_proto::pb::{log, snapshot};
 use super::EncodingError;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
-use crate::command::{ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule, SnapshotStep};
+use crate::command::{
+    ShadowCopyStep, SnapshotId, SnapshotOmission, SnapshotOmissions, SnapshotOrigin,
+    SnapshotSchedule, SnapshotStep,
+};
 use crate::state::{
     SequenceTimer, ShadowCopy, ShadowCopySet, ShadowCopyStatus, ShadowShare, SnapshotCatalog,
     SnapshotRecord, SnapshotStatus, SnapshotWorker,
@@ -27,7 +30,11 @@ choice!(SnapshotStep => log::SnapshotStep, log::snapshot_step::Kind {
     MarkReady(log::snapshot_step::MarkReady) {},
     MarkObsolete(log::snapshot_step::MarkObsolete) {},
     Forget(log::snapshot_step::Forget) {},
+    RecordOmissions(log::snapshot_step::RecordOmissions) { omissions: msg },
+    Annotate(log::snapshot_step::Annotate) { note: opt, kept: opt },
 });
+record!(SnapshotOmissions => log::SnapshotOmissions { first: many, count: bare });
+record!(SnapshotOmission => log::SnapshotOmission { path: bare, reason: bare });
 choice!(ShadowCopyStep => log::ShadowCopyStep, log::shadow_copy_step::Kind {
     SetContext(log::shadow_copy_step::SetContext) { client: bare, client_guid: opt, writable: bare },
     Start(log::shadow_copy_step::Start) { client: bare, client_guid: opt },
@@ -43,7 +50,9 @@ choice!(ShadowCopyStep => log::ShadowCopyStep, log::shadow_copy_step::Kind {
 });
 
 record!(SnapshotCatalog => snapshot::SnapshotCatalog { schedules: many, records: many, sets: many, shares: many });
-record!(SnapshotRecord => snapshot::SnapshotRecord { id: msg, origin: msg, root: bare, status: msg });
+record!(SnapshotRecord => snapshot::SnapshotRecord {
+    id: msg, origin: msg, root: bare, status: msg, note: bare, kept: bare, omissions: default
+});
 record!(SnapshotWorker => snapshot::SnapshotWorker { incarnation: msg, attempt: bare });
 record!(ShadowCopySet => snapshot::ShadowCopySet {
     id: bare, client: bare, client_guid: opt, writable: bare, status: msg, copies: many, timer: opt

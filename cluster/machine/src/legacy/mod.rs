@@ -120,6 +120,8 @@ pub(crate) enum LegacyRule {
     ExactReconnect,
     /// The copy of a new host is connected as it is. Of two failed disks, the one that is reported last may be served alone.
     DoubtfulCopiesAreTrusted,
+    /// Any snapshot of the current or the next interval satisfies a schedule, however long ago it was taken.
+    AnySnapshotOfIntervalCounts,
 }
 
 impl LegacyRule {
@@ -172,7 +174,10 @@ impl LegacyRule {
             | MoveForgetsConnections
             | HolderLossSparesLeases
             | TreeWatchNeedsEntries => RELEASE_0_5,
-            PageCacheIsTrusted | ExactReconnect | DoubtfulCopiesAreTrusted => RELEASE_0_6,
+            PageCacheIsTrusted
+            | ExactReconnect
+            | DoubtfulCopiesAreTrusted
+            | AnySnapshotOfIntervalCounts => RELEASE_0_6,
         }
     }
 }

@@ -92,6 +92,12 @@ pub const SNAPSHOTS: usize = 4_096;
 /// The sum of what all schedules retain. The rest of [`SNAPSHOTS`] leaves room for the next ones.
 pub const SCHEDULED_SNAPSHOTS: usize = 2_048;
 pub const SNAPSHOT_SCHEDULES: usize = 64;
+/// Missing subvolumes that the record of a snapshot names.
+pub const SNAPSHOT_OMISSIONS: usize = 8;
+/// Bytes of a snapshot's note, and of the path and of the reason of a missing subvolume.
+pub const SNAPSHOT_TEXT_BYTES: usize = 256;
+/// Dates that are remembered: enough for a file to exceed the longest retention of a recycle bin.
+pub const COUNTED_DAYS: usize = RECYCLE_DAYS as usize + 2;
 pub const SHADOW_COPY_SETS: usize = 64;
 /// Shares in one shadow copy set.
 pub const SHADOW_COPIES: usize = 64;

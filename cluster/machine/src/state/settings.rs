@@ -47,6 +47,15 @@ pub struct ClusterInfo {
     pub console_tokens: Vec<ConsoleToken>,
     /// The parts of an unfinished transaction. After an interruption they stay until the next transaction begins.
     pub(crate) staged_settings: Option<StagedSettings>,
+    /// The dates that nodes have seen, in days since 1970, and in the order of the log.
+    pub(crate) counted_days: imbl::Vector<u32>,
+}
+
+impl ClusterInfo {
+    /// How many dates were counted after `day`. None if that was not counted.
+    pub fn days_counted_after(&self, day: u32) -> Option<usize> {
+        self.counted_days.iter().rev().position(|counted| *counted == day)
+    }
 }
 
 /// The parts of a [`ClusterCommand::ChangeSettings`] that wait for the last one. They have no effect yet.

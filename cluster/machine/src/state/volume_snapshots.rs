@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::{FileTime, Guid, ShareId, VolumeId};
 
 use super::{ClusterState, ShadowCopySet, ShadowCopyStatus, ShadowShare, ShareRecord};
-use crate::command::{NodeIncarnation, SnapshotId, SnapshotOrigin, SnapshotSchedule};
+use crate::command::{
+    NodeIncarnation, SnapshotId, SnapshotOmissions, SnapshotOrigin, SnapshotSchedule,
+};
+use crate::legacy::LegacyRule;
 
 const TICKS_PER_SECOND: u64 = 10_000_000;
 
@@ -27,6 +30,10 @@ pub struct SnapshotRecord {
     /// The path on the volume of the copy of its root.
     pub root: String,
     pub status: SnapshotStatus,
+    pub note: String,
+    /// Nothing deletes the snapshot, and it does not count for the retention of its schedule.
+    pub kept: bool,
+    pub omissions: SnapshotOmissions,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -47,6 +54,13 @@ pub enum SnapshotStatus {
 pub struct SnapshotWorker {
     pub incarnation: NodeIncarnation,
     pub attempt: u64,
+}
+
+impl SnapshotSchedule {
+    /// The number of the interval that contains `time`. Weeks begin on Monday, as the times of Windows do.
+    pub fn interval_at(&self, time: FileTime) -> u64 {
+        time.0 / TICKS_PER_SECOND / self.interval_seconds.max(1)
+    }
 }
 
 impl SnapshotRecord {
@@ -122,22 +136,34 @@ impl ClusterState {
         self.shares().filter(|share| !self.snapshots().is_shadow_share(share.id))
     }
 
-    /// True if a schedule has no snapshot for the interval that contains `now`. One for the next interval counts too,
-    /// because another node's clock may be ahead.
-    pub fn is_snapshot_due(&self, schedule: &SnapshotSchedule, now: FileTime) -> bool {
-        let interval_seconds = schedule.interval_seconds;
-        let interval_of = |time: FileTime| time.0 / TICKS_PER_SECOND / interval_seconds.max(1);
-        !self.snapshots().records.iter().any(|record| {
+    /// The snapshots of a schedule that are ready or being created, the last in the log first.
+    pub fn scheduled_snapshots(
+        &self,
+        schedule: &SnapshotSchedule,
+    ) -> impl Iterator<Item = &SnapshotRecord> {
+        let SnapshotSchedule { volume, interval_seconds, .. } = *schedule;
+        self.snapshots().records.iter().rev().filter(move |record| {
             let counts = match record.status {
                 SnapshotStatus::Ready => true,
                 SnapshotStatus::Creating { worker } => self.is_current(worker.incarnation),
                 SnapshotStatus::Obsolete | SnapshotStatus::Deleting { .. } => false,
             };
             counts
-                && record.id.volume == schedule.volume
+                && record.id.volume == volume
                 && record.origin == SnapshotOrigin::Schedule { interval_seconds }
-                && matches!(interval_of(record.id.time).checked_sub(interval_of(now)), Some(0 | 1))
         })
+    }
+
+    /// True unless the schedule's last snapshot is of the interval that contains `now`. Earlier ones do not count: after a clock
+    /// was set back, they would suspend the schedule.
+    pub fn is_snapshot_due(&self, schedule: &SnapshotSchedule, now: FileTime) -> bool {
+        let current = schedule.interval_at(now);
+        let mut intervals =
+            self.scheduled_snapshots(schedule).map(|record| schedule.interval_at(record.id.time));
+        if self.has_legacy_rule(LegacyRule::AnySnapshotOfIntervalCounts) {
+            return !intervals.any(|interval| matches!(interval.checked_sub(current), Some(0 | 1)));
+        }
+        intervals.next() != Some(current)
     }
 
     /// The snapshots that any node may delete: failed or abandoned ones, those beyond their schedule's retention, and
@@ -150,6 +176,7 @@ impl ClusterState {
             (SnapshotStatus::Creating { worker } | SnapshotStatus::Deleting { worker }, _) => {
                 !self.is_current(worker.incarnation)
             }
+            (SnapshotStatus::Ready, _) if record.kept => false,
             (SnapshotStatus::Ready, SnapshotOrigin::Manual) => false,
             (SnapshotStatus::Ready, SnapshotOrigin::ShadowCopy { .. }) => {
                 !catalog.is_in_use(record)

@@ -50,6 +50,10 @@ pub(super) fn problems(status: &pb::StatusReply) -> Vec<Problem> {
     }
     full.into_values()
         .chain(without_snapshots.into_values())
+        .chain(status.incomplete_snapshots.iter().map(incomplete_snapshot))
+        .chain(
+            status.future_snapshots.iter().map(|snapshot| future_snapshot(status.node, snapshot)),
+        )
         .chain(unreadable.into_values())
         .collect()
 }
@@ -65,7 +69,10 @@ fn full_volume(condition: &pb::VolumeCondition) -> Problem {
         urgency,
         finding: format!("volume {volume} is {state}"),
         advice: format!(
-            "Volume {volume} is {state}: {} of {} are free. Delete files or snapshots, or enlarge the volume.",
+            "Volume {volume} is {state}: {} of {} are free. Enlarge it, or see what takes the space: files and recycle bins in \
+             `holdfast share list --measure`, snapshots in `holdfast snapshot list --measure`, and what restores have replaced in \
+             `holdfast replaced list`. The space of a deleted file returns only when no snapshot has it any more: use \
+             `holdfast snapshot delete`, `holdfast replaced delete`, and `holdfast backup release` for the backup's snapshot.",
             format_bytes(condition.available_bytes),
             format_bytes(condition.total_bytes)
         ),
@@ -82,6 +89,47 @@ fn failing_snapshots(node: u64, condition: &pb::VolumeCondition) -> Problem {
             "Node {node} cannot create or delete snapshots of volume {volume}: {} Correct that, or remove the schedule. \
              The node tries again every minute.",
             with_full_stop(snapshot_failure)
+        ),
+    }
+}
+
+fn incomplete_snapshot(snapshot: &pb::Snapshot) -> Problem {
+    let pb::Snapshot { volume, name, .. } = snapshot;
+    let omissions = snapshot.describe_omissions();
+    let path = snapshot.omissions.first().map_or("", |omission| &omission.path);
+    Problem {
+        topic: Topic::Snapshots(*volume),
+        urgency: Urgency::Risk,
+        finding: format!("snapshots of volume {volume} are incomplete: /{}", printable(path)),
+        advice: format!(
+            "Snapshot {name} of volume {volume} lacks files. {} Then run `holdfast snapshot create --volume {volume}`.",
+            omissions.join(" ")
+        ),
+    }
+}
+
+impl pb::Snapshot {
+    /// A sentence for each subvolume that the snapshot lacks.
+    pub fn describe_omissions(&self) -> Vec<String> {
+        let unnamed = (self.omission_count as usize).saturating_sub(self.omissions.len());
+        let named = self.omissions.iter().map(|pb::SnapshotOmission { path, reason }| {
+            printable(&with_full_stop(&format!("At /{path}: {reason}")))
+        });
+        named
+            .chain((unnamed > 0).then(|| format!("The node's log names {unnamed} more.")))
+            .collect()
+    }
+}
+
+fn future_snapshot(node: u64, snapshot: &pb::Snapshot) -> Problem {
+    let pb::Snapshot { volume, name, .. } = snapshot;
+    Problem {
+        topic: Topic::Snapshots(*volume),
+        urgency: Urgency::Risk,
+        finding: format!("a snapshot of volume {volume} is dated in the future: {name}"),
+        advice: format!(
+            "Snapshot {name} of volume {volume} is dated in the future, by the clock of node {node}. A clock is or was wrong: \
+             check those of all hosts. The schedule goes on, and if they are right, this warning ends within one of its intervals."
         ),
     }
 }

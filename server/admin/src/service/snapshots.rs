@@ -6,11 +6,9 @@ use holdfast_cluster::command::{
     ClusterCommand, ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule,
 };
 use holdfast_cluster::outcome::CommandRefusal;
-use holdfast_cluster::state::{
-    ClusterState, ShadowCopySet, ShadowCopyStatus, SnapshotRecord, SnapshotStatus,
-};
+use holdfast_cluster::state::{ClusterState, ShadowCopySet, ShadowCopyStatus};
 use holdfast_node::Node;
-use holdfast_node::snapshots::{self, SnapshotFailure, shadow_copies};
+use holdfast_node::snapshots::{self, SnapshotFailure, schedules, shadow_copies};
 use holdfast_proto::fsctl::srv_enumerate_snapshots::{parse_token, token};
 use holdfast_proto::types::VolumeId;
 use holdfast_system::duration::format_interval;
@@ -21,6 +19,7 @@ use super::AdminService;
 use crate::audit::AdminAction;
 use crate::pb::{self, change_snapshots_request::Change};
 use crate::refusals::{refusal_status, submit_error_status};
+use crate::snapshot_records;
 
 impl AdminService {
     pub(super) async fn carry_out_snapshot_change(
@@ -39,12 +38,25 @@ impl AdminService {
                 return Ok(pb::ChangeSnapshotsReply { name: token(id.time) });
             }
             Change::Delete(name) => {
-                let time = parse_token(&name).ok_or_else(|| {
-                    Status::invalid_argument("name the snapshot as `holdfast snapshot list` does")
-                })?;
+                let id = parse_id(volume, &name)?;
                 let action = AdminAction::new("delete snapshot", name)
                     .target(format!("volume {}", volume.0));
-                self.audited(action, delete(node, SnapshotId { volume, time })).await?;
+                self.audited(action, delete(node, id)).await?;
+            }
+            Change::Annotate(pb::SnapshotAnnotation { name, note, kept }) => {
+                let id = parse_id(volume, &name)?;
+                let changes = [
+                    note.as_ref().map(|note| format!("note {note:?}")),
+                    kept.map(|kept| format!("keep {kept}")),
+                ];
+                let action = AdminAction::new("change snapshot", name)
+                    .target(format!("volume {}", volume.0))
+                    .change(changes.into_iter().flatten().collect::<Vec<_>>().join(", "));
+                let annotation = async {
+                    let result = snapshots::annotate(node, id, note, kept).await;
+                    result.map_err(|failure| failure_status(failure, &subject_of(id)))
+                };
+                self.audited(action, annotation).await?;
             }
             Change::Schedule(pb::SnapshotRetention { interval_seconds, keep }) => {
                 let command = ClusterCommand::SetSnapshotSchedule {
@@ -103,10 +115,29 @@ async fn create(node: &Arc<Node>, volume: VolumeId) -> Result<SnapshotId, Status
 }
 
 async fn delete(node: &Arc<Node>, id: SnapshotId) -> Result<(), Status> {
-    let result = snapshots::delete(node, id).await;
-    result.map_err(|failure| {
-        failure_status(failure, &format!("snapshot {} of volume {}", token(id.time), id.volume.0))
+    snapshots::delete(node, id).await.map_err(|failure| {
+        let is_kept = node.cluster.state().snapshots().record(id).is_some_and(|record| record.kept);
+        match is_kept {
+            true => Status::failed_precondition(format!(
+                "{} is kept: first run `holdfast snapshot set {} --volume {} --no-keep`",
+                subject_of(id),
+                token(id.time),
+                id.volume.0
+            )),
+            false => failure_status(failure, &subject_of(id)),
+        }
     })
+}
+
+fn parse_id(volume: VolumeId, name: &str) -> Result<SnapshotId, Status> {
+    let time = parse_token(name).ok_or_else(|| {
+        Status::invalid_argument("name the snapshot as `holdfast snapshot list` does")
+    })?;
+    Ok(SnapshotId { volume, time })
+}
+
+fn subject_of(id: SnapshotId) -> String {
+    format!("snapshot {} of volume {}", token(id.time), id.volume.0)
 }
 
 fn failure_status(failure: SnapshotFailure, subject: &str) -> Status {
@@ -129,35 +160,12 @@ pub(super) fn list(node: &Node) -> pb::SnapshotList {
         volume: schedule.volume.0,
         interval_seconds: schedule.interval_seconds,
         keep: schedule.keep,
-        due: state.is_snapshot_due(schedule, snapshots::now(node)),
+        due: schedules::is_due(&state, schedule, snapshots::now(node)),
     });
     pb::SnapshotList {
-        snapshots: catalog.records.iter().map(snapshot_to_proto).collect(),
+        snapshots: catalog.records.iter().map(snapshot_records::to_proto).collect(),
         schedules: schedules.collect(),
         sets: catalog.sets.iter().map(|set| set_to_proto(&state, set)).collect(),
-    }
-}
-
-fn snapshot_to_proto(record: &SnapshotRecord) -> pb::Snapshot {
-    let origin = match record.origin {
-        SnapshotOrigin::Manual => "manual".to_owned(),
-        SnapshotOrigin::Schedule { interval_seconds } => {
-            format!("every {}", format_interval(interval_seconds))
-        }
-        SnapshotOrigin::ShadowCopy { set } => format!("set {set}"),
-    };
-    let status = match record.status {
-        SnapshotStatus::Creating { .. } => "creating",
-        SnapshotStatus::Ready => "ready",
-        SnapshotStatus::Obsolete => "failed",
-        SnapshotStatus::Deleting { .. } => "deleting",
-    };
-    pb::Snapshot {
-        volume: record.id.volume.0,
-        name: token(record.id.time),
-        origin,
-        status: status.to_owned(),
-        path: record.root.clone(),
     }
 }
 

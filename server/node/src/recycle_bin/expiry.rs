@@ -1,11 +1,16 @@
 //! Removes the days of recycle bins whose retention is over.
 //!
 //! Every node does that, so that no failure stops it. Files are removed by their keys, so concurrent passes do no harm.
+//!
+//! A day expires only if the clock says so, and the cluster has counted that many dates since. One wrong clock therefore neither
+//! empties the bins, nor lets a file stay for ever.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::ShareSettings;
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
+use holdfast_cluster::version::RELEASE_0_6;
+use holdfast_proto::types::{DateTime, FileTime};
 use holdfast_vfs::{
     DirEntry, DirRef, EntryRef, FileKind, OpenAccess, VfsError, VfsResult, VolumePath,
 };
@@ -38,6 +43,10 @@ pub async fn remove_expired(node: &Node, now: Duration) {
         .filter(|share| share.policy.recycle_days.is_some())
         .cloned()
         .collect();
+    let today = (now.as_secs() / DAY.as_secs()) as u32;
+    if !shares.is_empty() {
+        days_counted_after(node, today).await;
+    }
     for share in shares
         .iter()
         .filter(|share| node.storage_health.serves(share.volume) && !node.rejects_clients())
@@ -47,13 +56,35 @@ pub async fn remove_expired(node: &Node, now: Duration) {
         else {
             continue;
         };
-        let pass = ExpiryPass {
-            node,
-            volume: &volume,
-            first_kept_day: super::day_name(now.saturating_sub(DAY * days)),
-        };
+        let pass = ExpiryPass { node, volume: &volume, today, days };
         log_failure(&share.path, pass.clean_share(share).await);
     }
+}
+
+/// Counts `day` if it is new to the cluster. None during an update from a release that counts no days.
+async fn days_counted_after(node: &Node, day: u32) -> Option<usize> {
+    let state = node.cluster.state();
+    let counted =
+        state.cluster().filter(|_| state.version() >= RELEASE_0_6)?.days_counted_after(day);
+    if counted.is_none()
+        && let Err(error) =
+            node.cluster.submit(Command::Cluster(ClusterCommand::CountDay { day })).await
+    {
+        tracing::warn!(%error, "cannot count a day for the recycle bins: trying again in an hour");
+    }
+    Some(counted.unwrap_or(0))
+}
+
+/// The days since 1970 of a name such as `2026-03-14`.
+fn parse_day(name: &str) -> Option<u32> {
+    if name.replace(|c: char| c.is_ascii_digit(), "0") != "0000-00-00" {
+        return None;
+    }
+    let mut fields = name.split('-').map(|field| field.parse().ok());
+    let (year, month, day) = (fields.next()??, fields.next()??, fields.next()??);
+    let midnight = DateTime { year, month, day, hour: 0, minute: 0, second: 0 }.to_file_time()?;
+    let micros = midnight.0.checked_sub(FileTime::from_unix(0, 0).0)? / 10;
+    u32::try_from(u128::from(micros) / DAY.as_micros()).ok()
 }
 
 /// Shares of one directory have one recycle bin. The longest retention applies to it.
@@ -83,7 +114,10 @@ fn log_failure(path: &str, result: VfsResult<()>) {
 struct ExpiryPass<'a> {
     node: &'a Node,
     volume: &'a Volume,
-    first_kept_day: String,
+    /// In days since 1970.
+    today: u32,
+    /// The retention.
+    days: u32,
 }
 
 impl ExpiryPass<'_> {
@@ -117,7 +151,7 @@ impl ExpiryPass<'_> {
         let subdirectories = self.subdirectories(&bin).await?.into_iter();
         for user in subdirectories.filter(|user| super::is_recycled(user.path.as_str())) {
             for day in self.entries(&user).await? {
-                if self.is_expired(&day.name) {
+                if self.is_expired(&day.name).await {
                     log_failure(user.path.as_str(), self.remove_tree(&user, &day).await);
                 }
             }
@@ -125,9 +159,13 @@ impl ExpiryPass<'_> {
         Ok(())
     }
 
-    fn is_expired(&self, name: &str) -> bool {
-        let is_date = name.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00";
-        is_date && *name < *self.first_kept_day
+    async fn is_expired(&self, name: &str) -> bool {
+        let Some(day) = parse_day(name) else { return false };
+        let age = self.today.checked_sub(day);
+        match days_counted_after(self.node, day).await {
+            Some(counted) => counted > self.days as usize && age.is_none_or(|age| age > self.days),
+            None => age.is_some_and(|age| age > self.days),
+        }
     }
 
     async fn remove_tree(&self, parent: &DirRef, entry: &DirEntry) -> VfsResult<()> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use holdfast_cluster::command::{ShadowCopyStep, SnapshotOrigin};
 use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::SnapshotStatus;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::SnapshotAccess;
 use tokio::time::{Instant, sleep};
@@ -52,7 +53,7 @@ async fn maintain_volume(node: &Arc<Node>, volume: VolumeId) {
     }
 }
 
-/// `last_intervals` has the number of the last interval that this node has served, by the interval's length. Without it, nodes
+/// `last_intervals` has the number of the last interval that this node has seen served, by the interval's length. Without it, nodes
 /// whose clocks differ would keep displacing each other's snapshots.
 async fn make_pass(
     node: &Arc<Node>,
@@ -69,9 +70,16 @@ async fn make_pass(
     }
     let schedules = node.cluster.state().snapshots().schedules.clone();
     for schedule in schedules.iter().filter(|schedule| schedule.volume == volume) {
-        let interval = node.clock.wall().as_secs() / schedule.interval_seconds;
+        let (state, now) = (node.cluster.state(), super::now(node));
+        let interval = schedule.interval_at(now);
+        let last = state.scheduled_snapshots(schedule).next();
+        if last.is_some_and(|last| {
+            last.status == SnapshotStatus::Ready && schedule.interval_at(last.id.time) == interval
+        }) {
+            last_intervals.insert(schedule.interval_seconds, interval);
+        }
         if last_intervals.get(&schedule.interval_seconds) != Some(&interval)
-            && node.cluster.state().is_snapshot_due(schedule, super::now(node))
+            && super::schedules::is_due(&state, schedule, now)
         {
             let origin = SnapshotOrigin::Schedule { interval_seconds: schedule.interval_seconds };
             match super::create(node, volume, origin, SnapshotAccess::ReadOnly).await {

@@ -4,15 +4,20 @@
 //! [`keeper`] of another node deletes what the call has left.
 
 pub mod keeper;
+pub mod schedules;
 pub mod shadow_copies;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::{
-    ClusterCommand, Command, SnapshotId, SnapshotOrigin, SnapshotStep,
+    ClusterCommand, Command, SnapshotId, SnapshotOmission, SnapshotOmissions, SnapshotOrigin,
+    SnapshotStep,
 };
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_cluster::state::limits;
+use holdfast_cluster::version::RELEASE_0_6;
 use holdfast_proto::fsctl::srv_enumerate_snapshots::token;
 use holdfast_proto::types::{FileTime, VolumeId};
 use holdfast_vfs::{OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotProvider, VfsError};
@@ -78,6 +83,18 @@ pub async fn delete(node: &Arc<Node>, id: SnapshotId) -> Result<(), SnapshotFail
     detached(SnapshotJob::new(node, id)?.delete(SnapshotStep::BeginDeletion)).await
 }
 
+/// Changes the note of a snapshot, or whether it is kept. Needs no access to its volume.
+pub async fn annotate(
+    node: &Node,
+    snapshot: SnapshotId,
+    note: Option<String>,
+    kept: Option<bool>,
+) -> Result<(), SnapshotFailure> {
+    let step = SnapshotStep::Annotate { note, kept };
+    submit(node, Command::Cluster(ClusterCommand::ChangeSnapshot { snapshot, attempt: 0, step }))
+        .await
+}
+
 /// Deletes a snapshot, unless it is not obsolete any more or another node is first.
 async fn delete_obsolete(node: &Arc<Node>, id: SnapshotId) -> Result<(), SnapshotFailure> {
     match detached(SnapshotJob::new(node, id)?.delete(SnapshotStep::BeginCleanup)).await {
@@ -97,6 +114,22 @@ async fn submit(node: &Node, command: Command) -> Result<(), SnapshotFailure> {
         Outcome::Refused(refusal) => Err(SnapshotFailure::Refused(refusal)),
         _ => Ok(()),
     }
+}
+
+/// As much of `omitted` as fits into the log.
+fn summarize(omitted: &[OmittedSubvolume]) -> SnapshotOmissions {
+    let shorten = |text: &str| match text.len() <= limits::SNAPSHOT_TEXT_BYTES {
+        true => text.to_owned(),
+        false => {
+            let end = text.floor_char_boundary(limits::SNAPSHOT_TEXT_BYTES - '…'.len_utf8());
+            format!("{}…", &text[..end])
+        }
+    };
+    let first = omitted.iter().take(limits::SNAPSHOT_OMISSIONS).map(|omitted| SnapshotOmission {
+        path: shorten(&omitted.path),
+        reason: shorten(&omitted.cause.to_string()),
+    });
+    SnapshotOmissions { first: first.collect(), count: omitted.len() as u32 }
 }
 
 /// One call to the storage, with the log entries around it.
@@ -120,9 +153,16 @@ impl SnapshotJob {
     ) -> Result<(), SnapshotFailure> {
         let root = self.provider.root_at(self.id.time)?.as_str().to_owned();
         self.record(SnapshotStep::BeginCreation { origin, root }).await?;
-        let result = self
-            .with_node_lease(self.provider.create(self.node.issuer(), self.id.time, access))
-            .await;
+        let created = self.provider.create(self.node.issuer(), self.id.time, access);
+        let result = self.with_node_lease(created).await.and_then(|omitted| {
+            match omitted.iter().find(|omitted| !self.may_omit(origin, omitted)) {
+                Some(needed) => Err(SnapshotError::Incomplete(needed.clone())),
+                None => Ok(omitted),
+            }
+        });
+        if let Ok(omitted @ [_, ..]) = result.as_deref() {
+            self.record(SnapshotStep::RecordOmissions { omissions: summarize(omitted) }).await?;
+        }
         let step = match result {
             Ok(_) => SnapshotStep::MarkReady,
             Err(SnapshotError::Exists) => SnapshotStep::Forget,
@@ -134,6 +174,24 @@ impl SnapshotJob {
         }
         tracing::info!(volume = %self.id.volume, name = token(self.id.time), ?origin, "snapshot created");
         Ok(())
+    }
+
+    /// A snapshot may be incomplete only if its users learn that. Nodes of older releases do not, and backup programs cannot.
+    fn may_omit(&self, origin: SnapshotOrigin, omitted: &OmittedSubvolume) -> bool {
+        let state = self.node.cluster.state();
+        let set = match origin {
+            SnapshotOrigin::ShadowCopy { set } => state.snapshots().set(set),
+            _ => None,
+        };
+        let copies = set.into_iter().flat_map(|set| &set.copies);
+        let mut shares = copies.filter_map(|copy| state.share(copy.share));
+        let omitted = Path::new(&omitted.path);
+        state.version() >= RELEASE_0_6
+            && !shares.any(|share| {
+                let path = Path::new(share.settings.path.trim_matches('/'));
+                share.settings.volume == self.id.volume
+                    && (path.starts_with(omitted) || omitted.starts_with(path))
+            })
     }
 
     async fn delete(self, begin: SnapshotStep) -> Result<(), SnapshotFailure> {

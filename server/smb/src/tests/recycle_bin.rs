@@ -85,11 +85,32 @@ async fn a_file_expires_after_its_retention_unless_it_is_open() {
     create_and_delete(&mut client, "f").await;
     let path = format!(r"{today}\f");
     let after_days = |days: u64| node.clock.wall() + Duration::from_secs(days * 86_400);
-    remove_expired(&node, after_days(7)).await;
+    for days in 0..=7 {
+        remove_expired(&node, after_days(days)).await;
+    }
     let open = expect_open(&mut client, shared_request(&path)).await;
     remove_expired(&node, after_days(8)).await;
     close(&mut client, open).await;
     assert!(exists(&mut client, &path).await);
     remove_expired(&node, after_days(8)).await;
     assert!(!exists(&mut client, &path).await);
+}
+
+#[tokio::test]
+async fn a_jump_of_the_clock_counts_as_one_day() {
+    // The clock jumps ahead, or it was ahead during the deletion and is corrected.
+    for jump in [1_000, -1_000] {
+        let (node, today) = node_with_bin();
+        let mut client = WireClient::on_share(&node, "kept").await;
+        create_and_delete(&mut client, "f").await;
+        let path = format!(r"{today}\f");
+        let today = node.clock.wall().as_secs().cast_signed();
+        let after_days = |days: i64| Duration::from_secs((today + days * 86_400).cast_unsigned());
+        remove_expired(&node, after_days(0)).await;
+        for days in 1..=8 {
+            assert!(exists(&mut client, &path).await, "{jump}: gone before day {days}");
+            remove_expired(&node, after_days(jump + days)).await;
+        }
+        assert!(!exists(&mut client, &path).await, "{jump}");
+    }
 }

@@ -5,6 +5,7 @@ mod focus;
 mod nodes;
 mod opens;
 mod settings;
+mod snapshots;
 mod storage_steps;
 mod strays;
 
@@ -61,6 +62,7 @@ const OPTIONAL_KINDS: &[(usize, DrawFn)] = &[
     (4, nodes::change_delegation),
     (6, settings::change_address),
     (3, settings::administer),
+    (4, snapshots::change),
     (4, |_| Some(Command::Tick)),
 ];
 

@@ -20,6 +20,7 @@ mod queries;
 mod reclaims;
 mod sessions;
 mod settings;
+mod snapshots;
 mod storage_steps;
 mod versions;
 
@@ -139,6 +140,7 @@ impl ContractChecker {
         reclaims::check(step)?;
         sessions::check(step)?;
         settings::check(step)?;
+        snapshots::check(step)?;
         storage_steps::check(step)
     }
 
@@ -156,6 +158,7 @@ impl ContractChecker {
         reclaims::add_obstacles(step, &mut obstacles);
         sessions::add_obstacles(step, &mut obstacles);
         settings::add_obstacles(step, &mut obstacles);
+        snapshots::add_obstacles(step, &mut obstacles);
         storage_steps::add_obstacles(step, &mut obstacles);
         obstacles
     }

@@ -1,7 +1,7 @@
 //! The first version whose programs can read a command. Covers the commands that are drawn.
 
 use holdfast_cluster::command::{
-    ClusterCommand, Command, DirectoryLeases, SharePolicy, ShareSettings,
+    ClusterCommand, Command, DirectoryLeases, SharePolicy, ShareSettings, SnapshotStep,
 };
 use holdfast_cluster::version::{FIRST, RELEASE_0_5};
 
@@ -75,6 +75,12 @@ fn required_by_cluster_command(command: &ClusterCommand) -> u32 {
             since::WINDOWS_SERVICES
         }
         SetDomain { .. } => since::DOMAINS,
+        ChangeSnapshot {
+            step: SnapshotStep::Annotate { .. } | SnapshotStep::RecordOmissions { .. },
+            ..
+        } => since::SNAPSHOT_NOTES,
+        ChangeSnapshot { .. } | SetSnapshotSchedule { .. } => since::WINDOWS_SERVICES,
+        CountDay { .. } => since::COUNTED_DAYS,
         UpdateMachineAccount { .. } => since::WINDOWS_SERVICES,
         PutShare { settings, .. } => required_by_share(settings),
         ImportShare { settings, .. } => required_by_share(settings).max(since::DOMAINS),

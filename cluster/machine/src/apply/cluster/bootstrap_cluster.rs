@@ -33,6 +33,7 @@ fn initial_cluster_info(
         snapshots: Default::default(),
         console_tokens: Vec::new(),
         staged_settings: None,
+        counted_days: Default::default(),
     }
 }
 
@@ -59,6 +60,7 @@ fn identity_of(cluster: &ClusterInfo) -> ClusterInfo {
         snapshots: _,
         console_tokens: _,
         staged_settings: _,
+        counted_days: _,
     } = cluster;
     initial_cluster_info(*cluster_id, *server_guid, name, *timers)
 }

@@ -6,6 +6,7 @@ pub mod change_password;
 pub mod change_privileges;
 pub mod change_settings;
 pub mod console_tokens;
+pub mod count_day;
 pub mod groups;
 pub mod import_users;
 pub mod judge_volume;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::apply::*;
-use crate::command::{SnapshotId, SnapshotOrigin, SnapshotSchedule, SnapshotStep};
+use crate::command::{
+    SnapshotId, SnapshotOmissions, SnapshotOrigin, SnapshotSchedule, SnapshotStep,
+};
 use crate::state::{SnapshotCatalog, SnapshotRecord, SnapshotStatus, SnapshotWorker, limits};
 
 impl StateTransition<'_> {
@@ -45,23 +47,36 @@ impl StateTransition<'_> {
         attempt: u64,
         step: &SnapshotStep,
     ) -> CommandResult {
+        if !step.is_valid() {
+            return Err(CommandRefusal::InvalidParameter);
+        }
         let worker = SnapshotWorker { incarnation: self.submitter(), attempt };
+        let index = self.state.snapshots().records.iter().position(|record| record.id == id);
+        match (index, step) {
+            (Some(index), _) => self.advance_snapshot(index, worker, step),
+            (None, SnapshotStep::BeginCreation { origin, root }) => {
+                self.add_snapshot(SnapshotRecord {
+                    id,
+                    origin: *origin,
+                    root: root.clone(),
+                    status: SnapshotStatus::Creating { worker },
+                    note: String::new(),
+                    kept: false,
+                    omissions: SnapshotOmissions::default(),
+                })
+            }
+            (None, SnapshotStep::Forget | SnapshotStep::MarkObsolete) => Ok(Outcome::Done),
+            (None, _) => Err(CommandRefusal::NotFound),
+        }
+    }
+
+    fn advance_snapshot(
+        &mut self,
+        index: usize,
+        worker: SnapshotWorker,
+        step: &SnapshotStep,
+    ) -> CommandResult {
         let catalog = self.state.snapshots();
-        let Some(index) = catalog.records.iter().position(|record| record.id == id) else {
-            return match step {
-                SnapshotStep::BeginCreation { origin, root } => {
-                    let status = SnapshotStatus::Creating { worker };
-                    self.add_snapshot(SnapshotRecord {
-                        id,
-                        origin: *origin,
-                        root: root.clone(),
-                        status,
-                    })
-                }
-                SnapshotStep::Forget | SnapshotStep::MarkObsolete => Ok(Outcome::Done),
-                _ => Err(CommandRefusal::NotFound),
-            };
-        };
         let record = &catalog.records[index];
         let is_worker = record.worker() == Some(worker);
         let is_ready = record.status == SnapshotStatus::Ready;
@@ -74,11 +89,13 @@ impl StateTransition<'_> {
                 record.status
             }
             SnapshotStep::BeginCreation { .. } => return Err(CommandRefusal::Exists),
-            SnapshotStep::BeginDeletion if is_ready && !catalog.is_in_use(record) => {
+            SnapshotStep::BeginDeletion
+                if is_ready && !record.kept && !catalog.is_in_use(record) =>
+            {
                 SnapshotStatus::Deleting { worker }
             }
             SnapshotStep::BeginDeletion | SnapshotStep::BeginCleanup => {
-                if !self.state.obsolete_snapshots().contains(&id) {
+                if !self.state.obsolete_snapshots().contains(&record.id) {
                     return Err(CommandRefusal::InUse);
                 }
                 SnapshotStatus::Deleting { worker }
@@ -91,6 +108,20 @@ impl StateTransition<'_> {
                 self.catalog_mut()?.records.remove(index);
                 return Ok(Outcome::Done);
             }
+            SnapshotStep::RecordOmissions { omissions } if is_worker => {
+                self.catalog_mut()?.records[index].omissions = omissions.clone();
+                return Ok(Outcome::Done);
+            }
+            SnapshotStep::RecordOmissions { .. } => return Err(CommandRefusal::NotFound),
+            SnapshotStep::Annotate { note, kept } if is_ready => {
+                let record = &mut self.catalog_mut()?.records[index];
+                record.kept = kept.unwrap_or(record.kept);
+                if let Some(note) = note {
+                    record.note = note.clone();
+                }
+                return Ok(Outcome::Done);
+            }
+            SnapshotStep::Annotate { .. } => return Err(CommandRefusal::InUse),
         };
         self.catalog_mut()?.records[index].status = status;
         Ok(Outcome::Done)

@@ -125,7 +125,9 @@ async fn a_users_directory_with_the_name_of_a_bin_is_listed_opened_copied_and_ke
     fs::write(own.join("diary/2001-01-01/f"), "stored").unwrap();
     fs::create_dir(own.join("jane (S-1-5-21-1-2-3-1000)")).unwrap();
     let (node, mut client) = client_with_bin(&scratch).await;
-    remove_expired(&node, node.clock.wall() + Duration::from_secs(30 * 86_400)).await;
+    for days in 0..=30 {
+        remove_expired(&node, node.clock.wall() + Duration::from_secs(days * 86_400)).await;
+    }
 
     assert!(list(&mut client, "").await.contains_key(BIN));
     assert_eq!(Vec::from_iter(list(&mut client, BIN).await.into_keys()), ["diary"]);
