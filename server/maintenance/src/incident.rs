@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_admin::pb;
+use holdfast_system::schedule::is_due;
 use serde::{Deserialize, Serialize};
 
 const REMINDER_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -84,7 +85,7 @@ impl TopicHistory {
         if incident.topics.iter().any(|topic| !self.sightings.contains_key(topic)) {
             return Some(Occasion::Change);
         }
-        let is_overdue = now.abs_diff(incident.notified_at) >= REMINDER_INTERVAL;
+        let is_overdue = is_due(incident.notified_at, REMINDER_INTERVAL, now);
         (is_overdue && !self.current.is_empty()).then_some(Occasion::Reminder)
     }
 }

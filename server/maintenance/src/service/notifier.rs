@@ -9,6 +9,7 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_doctor::reachability;
 use holdfast_host::config::NodeConfig;
+use holdfast_system::schedule::age;
 use holdfast_terminal::CommandResult;
 
 use super::message::Verdict;
@@ -67,11 +68,13 @@ impl Notifier<'_> {
         }
     }
 
-    /// Another host that has sent a later message also reports the end.
+    /// Another host that has sent a later message also reports the end. A time in the future would supersede every message.
     fn drop_superseded_incident(&mut self, config: &NodeConfig, status: Option<&pb::StatusReply>) {
         let own = self.candidacy().notified_micros;
         let mut others = status.into_iter().flat_map(|status| other_notifiers(config, status));
-        if own > 0 && others.any(|(_, other)| other.notified_micros > own) {
+        let is_later =
+            |micros| micros > own && age(Duration::from_micros(micros), HostClock.wall()).is_some();
+        if own > 0 && others.any(|(_, other)| is_later(other.notified_micros)) {
             self.set_incident(None);
         }
     }
