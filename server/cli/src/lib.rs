@@ -17,6 +17,7 @@ pub mod privilege;
 pub mod session;
 pub mod share;
 mod share_lookup;
+mod sizes;
 pub mod snapshot;
 pub mod status;
 pub mod user;

@@ -70,14 +70,9 @@ impl ServedVolume {
 pub fn run_until_terminated(
     work: impl FnOnce() -> CommandResult + Send + 'static,
 ) -> CommandResult {
-    // A walk holds descriptors for each level of a tree, and clients can nest 2,000 levels.
-    let descriptors = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: descriptors.maximum, ..descriptors })?;
     block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
-        let (sender, result) = oneshot::channel();
-        let job = thread::Builder::new().name("job".to_owned()).stack_size(STACK_BYTES);
-        job.spawn(move || sender.send(work()))?;
+        let result = spawn_job(work)?;
         tokio::select! {
             biased;
             result = result => result?,
@@ -86,6 +81,19 @@ pub fn run_until_terminated(
             ),
         }
     })
+}
+
+/// Runs `work` on a thread that can walk the deepest trees. The process does not wait for that thread when it exits.
+pub fn spawn_job<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<oneshot::Receiver<T>> {
+    // A walk holds descriptors for each level of a tree, and clients can nest 2,000 levels.
+    let descriptors = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: descriptors.maximum, ..descriptors })?;
+    let (sender, result) = oneshot::channel();
+    let job = thread::Builder::new().name("job".to_owned()).stack_size(STACK_BYTES);
+    job.spawn(move || sender.send(work()))?;
+    Ok(result)
 }
 
 /// The directory of a share on this host. `volume` is the path of the share's volume.

@@ -4,6 +4,7 @@ mod access;
 mod announce;
 pub(crate) mod directory_access;
 mod host_options;
+mod list;
 mod new_directory;
 pub(crate) mod overlap;
 mod policy_options;
@@ -21,17 +22,17 @@ use holdfast_maintenance::quota;
 use holdfast_maintenance::volume_job::directory_of;
 use holdfast_proto::types::VolumeId;
 use holdfast_terminal::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
-use holdfast_terminal::listing::{ListFormat, TableColumns};
 use holdfast_terminal::node_account::NodeAccount;
 use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::VolumePath;
 use holdfast_vfs::local::LocalVolume;
-use serde_json::{Value, json};
 
 use self::access::{AllowArguments, DenyArguments, RevokeArguments, ShowAccessArguments};
 use self::announce::AnnounceArguments;
 use self::host_options::ModeOption;
+use self::list::ListSharesArguments;
+pub use self::list::TIMED_FENCING_WARNING;
 use self::policy_options::PolicyOptions;
 use crate::share_lookup::find_share;
 
@@ -58,14 +59,9 @@ pub enum ShareCommand {
         holdfast share set projects --read-only no --comment \"Plans and bids\" --config node1.toml"
     )]
     Set(SetShareArguments),
-    /// List the shares
-    #[command(aliases = ["show", "ls"])]
-    List {
-        #[command(flatten)]
-        format: ListFormat,
-        #[command(flatten)]
-        node: NodeSelector,
-    },
+    /// List the shares, with the space that each one takes
+    #[command(aliases = ["show", "ls"], long_about = list::LONG_ABOUT)]
+    List(ListSharesArguments),
     /// Let users and groups use a share. Once a share has an entry, only users whom an entry allows
     /// may use it
     #[command(
@@ -267,19 +263,12 @@ enum FencingMode {
     Timed,
 }
 
-/// The warning of `status` and `list` about a volume with timed fencing.
-pub const TIMED_FENCING_WARNING: &str = "a lost node that was only paused can overwrite newer data of others (`holdfast share add --help`)";
-
 pub fn run(command: ShareCommand) -> CommandResult {
     block_on(async {
         match command {
             ShareCommand::Add(arguments) => add(arguments).await,
             ShareCommand::Set(arguments) => set(arguments).await,
-            ShareCommand::List { format, node } => {
-                let shares = node.connect().await?.shares().await?;
-                format.print(&shares, share_json, COLUMNS, format_share);
-                Ok(())
-            }
+            ShareCommand::List(arguments) => list::run(arguments).await,
             ShareCommand::Allow(arguments) => access::allow(arguments).await,
             ShareCommand::Deny(arguments) => access::deny(arguments).await,
             ShareCommand::Revoke(arguments) => access::revoke(arguments).await,
@@ -455,65 +444,6 @@ async fn enforce_limit(
         eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
     }
     Ok(())
-}
-
-const COLUMNS: TableColumns<'static, pb::Share> = &[
-    ("NAME", |share| share.name.clone()),
-    ("VOLUME", |share| share.volume.to_string()),
-    ("PATH", |share| share.path.clone()),
-    ("OPTIONS", |share| describe_options(share).join(", ")),
-    ("COMMENT", |share| share.comment.clone()),
-];
-
-fn format_share(share: &pb::Share) -> String {
-    let mut properties = vec![format!("volume {}", share.volume)];
-    if !share.path.is_empty() {
-        properties.push(format!("path {}", share.path));
-    }
-    properties.extend(describe_options(share));
-    if !share.comment.is_empty() {
-        properties.push(share.comment.clone());
-    }
-    format!("{}  {}", share.name, properties.join(", "))
-}
-
-fn describe_options(share: &pb::Share) -> Vec<String> {
-    let available = format!("continuously available ({} s)", share.ca_timeout_millis / 1000);
-    let options = [
-        (share.continuously_available, available),
-        (share.encrypt, "encrypted".to_owned()),
-        (share.read_only, "read-only".to_owned()),
-        (share.accept_unsigned, "accepts unsigned requests".to_owned()),
-        (share.follow_links, "follows symbolic links".to_owned()),
-        (share.record_durable_first, "records durable handles first".to_owned()),
-        (share.hide_unreadable, "hides what a user may not read".to_owned()),
-        (share.timed, format!("fenced by time alone: {TIMED_FENCING_WARNING}")),
-    ];
-    let enabled = options.into_iter().filter(|(is_on, _)| *is_on).map(|(_, option)| option);
-    enabled.chain(host_options::describe(share)).chain(policy_options::describe(share)).collect()
-}
-
-/// A share as JSON. `fencing` is "proof" or "timed", as for `share add`.
-fn share_json(share: &pb::Share) -> Value {
-    json!({
-        "name": share.name,
-        "volume": share.volume,
-        "path": share.path,
-        "comment": share.comment,
-        "continuously_available": share.continuously_available,
-        "ca_timeout_millis": share.ca_timeout_millis,
-        "encrypt": share.encrypt,
-        "read_only": share.read_only,
-        "accept_unsigned": share.accept_unsigned,
-        "follow_links": share.follow_links,
-        "record_durable_first": share.record_durable_first,
-        "hide_unreadable": share.hide_unreadable,
-        "fencing": if share.timed { "timed" } else { "proof" },
-        "file_mode": host_options::format_mode(share.file_mode),
-        "directory_mode": host_options::format_mode(share.directory_mode),
-        "directory_leases": host_options::directory_leases_name(share),
-        "policy": policy_options::to_json(share),
-    })
 }
 
 #[cfg(test)]

@@ -1,11 +1,15 @@
 //! `holdfast snapshot`: snapshots of volumes, their schedules, and the shadow copy sets of backup programs.
 
+mod list;
 pub(crate) mod request;
 mod restore;
 
-use clap::{Args, Subcommand};
+use anyhow::{Context, ensure};
+use clap::{ArgGroup, Args, Subcommand};
 use holdfast_admin::pb;
 use holdfast_admin::pb::change_snapshots_request::Change;
+use holdfast_cluster::command::SnapshotStep;
+use holdfast_cluster::state::limits;
 use holdfast_system::duration::{format_interval, parse_interval};
 use holdfast_terminal::argument_values::parse_volume_id;
 use holdfast_terminal::confirmation::confirm;
@@ -14,6 +18,7 @@ use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use holdfast_terminal::{CommandResult, block_on};
 use serde_json::json;
 
+use self::list::ListSnapshotsArguments;
 use self::request::change;
 use self::restore::RestoreSnapshotArguments;
 
@@ -23,10 +28,37 @@ pub const LONG_ABOUT: &str = "Create, delete and restore snapshots of volumes, b
 
 #[derive(Subcommand)]
 pub enum SnapshotCommand {
-    /// Create a snapshot, and print its name. It is kept until you delete it
-    Create(VolumeSelector),
-    /// List the snapshots that Holdfast has made
-    List(ListArguments),
+    /// Create a snapshot, and print its name. It stays until you delete it
+    Create {
+        /// A line of text for `snapshot list`, such as the reason for the snapshot
+        #[arg(long, value_name = "TEXT", value_parser = parse_note)]
+        note: Option<String>,
+        /// Refuse its deletion, until `snapshot set --no-keep`
+        #[arg(long)]
+        keep: bool,
+        #[command(flatten)]
+        volume: VolumeSelector,
+    },
+    /// List the snapshots that Holdfast has made, with the space that each one holds
+    #[command(long_about = list::LONG_ABOUT)]
+    List(ListSnapshotsArguments),
+    /// Give a snapshot a note, or keep it from expiry
+    #[command(group(ArgGroup::new("changes").required(true).multiple(true)))]
+    Set {
+        /// Its name, such as @GMT-2026.12.24-18.00.00
+        name: String,
+        /// A line of text for `snapshot list`. An empty text removes the note
+        #[arg(long, value_name = "TEXT", value_parser = parse_note, group = "changes")]
+        note: Option<String>,
+        /// Neither its schedule nor `snapshot delete` deletes it. It does not count for the schedule's --keep
+        #[arg(long, group = "changes", conflicts_with = "no_keep")]
+        keep: bool,
+        /// Undo --keep. If the snapshot is beyond the retention of its schedule, it is deleted at once
+        #[arg(long, group = "changes")]
+        no_keep: bool,
+        #[command(flatten)]
+        volume: VolumeSelector,
+    },
     /// Delete a snapshot
     Delete {
         /// Its name, such as @GMT-2026.12.24-18.00.00
@@ -92,12 +124,6 @@ pub struct ListArguments {
     node: NodeSelector,
 }
 
-const SNAPSHOT_COLUMNS: TableColumns<'static, pb::Snapshot> = &[
-    ("NAME", |snapshot| snapshot.name.clone()),
-    ("VOLUME", |snapshot| snapshot.volume.to_string()),
-    ("STATUS", |snapshot| snapshot.status.clone()),
-    ("ORIGIN", |snapshot| snapshot.origin.clone()),
-];
 const SCHEDULE_COLUMNS: TableColumns<'static, pb::SnapshotSchedule> = &[
     ("VOLUME", |schedule| schedule.volume.to_string()),
     ("EVERY", |schedule| format_interval(schedule.interval_seconds)),
@@ -113,10 +139,17 @@ const SET_COLUMNS: TableColumns<'static, pb::ShadowCopySet> = &[
 
 pub fn run(command: SnapshotCommand) -> CommandResult {
     match command {
-        SnapshotCommand::Create(volume) => {
-            print_success(volume.change(Change::Create(pb::Done {}))?)
+        SnapshotCommand::Create { note, keep, volume } => volume.create(note, keep),
+        SnapshotCommand::Set { name, note, keep, no_keep, volume } => {
+            let kept = (keep || no_keep).then_some(keep);
+            volume.annotate(&name, note, kept)?;
+            print_success(format_args!("Snapshot {name} is changed."))
         }
         SnapshotCommand::Delete { name, yes, volume } => {
+            ensure!(
+                !name.starts_with(list::BACKUP),
+                "{name} belongs to the backup: `holdfast backup release` deletes it, and the next copy is then a full one"
+            );
             confirm(&format!("Snapshot {name} will be deleted permanently."), yes)?;
             volume.change(Change::Delete(name.clone()))?;
             print_success(format_args!("Snapshot {name} is deleted."))
@@ -138,18 +171,11 @@ pub fn run(command: SnapshotCommand) -> CommandResult {
             block_on(change(&node, 0, Change::DeleteSet(id)))?;
             print_success("The shadow copy set is deleted.")
         }
-        SnapshotCommand::List(ListArguments { format, node }) => {
-            format.print_columns(
-                    &list(&node)?.snapshots,
-                    |it| json!({ "name": it.name, "volume": it.volume, "status": it.status, "origin": it.origin, "path": it.path }),
-                    SNAPSHOT_COLUMNS,
-                );
-            Ok(())
-        }
+        SnapshotCommand::List(arguments) => block_on(list::run(arguments)),
         SnapshotCommand::ListSchedules(ListArguments { format, node }) => {
             format.print_columns(
                     &list(&node)?.schedules,
-                    |it| json!({ "volume": it.volume, "interval_seconds": it.interval_seconds, "keep": it.keep, "due": it.due }),
+                    |schedule| json!({ "volume": schedule.volume, "interval_seconds": schedule.interval_seconds, "keep": schedule.keep, "due": schedule.due }),
                     SCHEDULE_COLUMNS,
                 );
             Ok(())
@@ -157,7 +183,7 @@ pub fn run(command: SnapshotCommand) -> CommandResult {
         SnapshotCommand::ListSets(ListArguments { format, node }) => {
             format.print_columns(
                     &list(&node)?.sets,
-                    |it| json!({ "id": it.id, "client": it.client, "status": it.status, "shares": it.shares }),
+                    |set| json!({ "id": set.id, "client": set.client, "status": set.status, "shares": set.shares }),
                     SET_COLUMNS,
                 );
             Ok(())
@@ -169,7 +195,38 @@ fn list(node: &NodeSelector) -> anyhow::Result<pb::SnapshotList> {
     block_on(async { Ok(node.connect().await?.list_snapshots().await?) })
 }
 
+fn parse_note(text: &str) -> Result<String, String> {
+    match (SnapshotStep::Annotate { note: Some(text.to_owned()), kept: None }).is_valid() {
+        true => Ok(text.to_owned()),
+        false => {
+            Err(format!("a note is one line of at most {} bytes", limits::SNAPSHOT_TEXT_BYTES))
+        }
+    }
+}
+
 impl VolumeSelector {
+    fn create(&self, note: Option<String>, keep: bool) -> CommandResult {
+        let name = self.change(Change::Create(pb::Done {}))?;
+        print_success(&name)?;
+        if note.is_some() || keep {
+            self.annotate(&name, note, Some(keep)).context(
+                "the snapshot exists, but repeat --note and --keep with `holdfast snapshot set`",
+            )?;
+        }
+        let snapshots = list(&self.node)?.snapshots;
+        let is_new =
+            |snapshot: &&pb::Snapshot| snapshot.name == name && snapshot.volume == self.volume;
+        for omission in snapshots.iter().filter(is_new).flat_map(pb::Snapshot::describe_omissions) {
+            eprintln!("warning: the snapshot lacks files. {omission}");
+        }
+        Ok(())
+    }
+
+    fn annotate(&self, name: &str, note: Option<String>, kept: Option<bool>) -> CommandResult {
+        let annotation = pb::SnapshotAnnotation { name: name.to_owned(), note, kept };
+        self.change(Change::Annotate(annotation)).map(drop)
+    }
+
     fn set_schedule(&self, interval_seconds: u64, keep: u32) -> anyhow::Result<()> {
         self.change(Change::Schedule(pb::SnapshotRetention { interval_seconds, keep })).map(drop)
     }

@@ -1,4 +1,4 @@
-//! Finds the parts of a file that have no space allocated. `SEEK_HOLE` cannot: it takes reserved space for a hole, and ends with the
+//! Reads the extents of a file, to find its holes or its unshared data. `SEEK_HOLE` takes reserved space for a hole, and ends with the
 //! file's size. Numbers and layouts are those of `linux/fiemap.h`.
 
 use std::ops::Range;
@@ -11,7 +11,10 @@ const FS_IOC_FIEMAP: Opcode = opcode::read_write::<Header>(b'f', 11);
 /// Number of extents that one call returns.
 const BATCH_SIZE: usize = 64;
 /// The flags `LAST`, `MERGED` and `SHARED`. Any other one says that the disk does not have the data as it is, at that place.
-const PLAIN_FLAGS: u32 = 0x1 | 0x1000 | 0x2000;
+const PLAIN_FLAGS: u32 = 0x1 | 0x1000 | EXTENT_SHARED;
+/// The data is part of the metadata, whose sharing is not reported.
+const EXTENT_INLINE: u32 = 0x200;
+const EXTENT_SHARED: u32 = 0x2000;
 
 #[repr(C)]
 struct Header {
@@ -68,6 +71,21 @@ pub(super) fn first_physical_offset(fd: BorrowedFd<'_>) -> Result<Option<u64>, E
     let ExtentMap { header, extents: [extent, ..] } = read_extents(fd, &(0..1))?;
     let is_plain = header.mapped_extents > 0 && extent.flags & !PLAIN_FLAGS == 0;
     Ok(is_plain.then_some(extent.physical))
+}
+
+/// The bytes of a file that no other file or snapshot shares.
+pub(super) fn unshared_bytes(fd: BorrowedFd<'_>) -> Result<u64, Errno> {
+    let (mut start, mut bytes) = (0, 0);
+    loop {
+        let map = read_extents(fd, &(start..i64::MAX.cast_unsigned()))?;
+        let extents = &map.extents[..BATCH_SIZE.min(map.header.mapped_extents as usize)];
+        let is_own = |extent: &&Extent| extent.flags & (EXTENT_INLINE | EXTENT_SHARED) == 0;
+        bytes += extents.iter().filter(is_own).map(|extent| extent.length).sum::<u64>();
+        match extents.get(BATCH_SIZE - 1) {
+            Some(last) => start = last.logical.saturating_add(last.length),
+            None => return Ok(bytes),
+        }
+    }
 }
 
 /// The first extents that overlap `range`.

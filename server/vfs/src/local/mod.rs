@@ -68,6 +68,7 @@ mod thread_role;
 mod tree_walk;
 mod unreadable;
 mod unsynced_parent;
+pub mod usage;
 mod volume;
 mod volume_id_file;
 mod walk;

@@ -48,11 +48,27 @@ impl QuotaGroup {
     }
 
     /// None if quotas are off.
-    fn quota(&self) -> Option<DirectoryQuota> {
+    pub fn quota(&self) -> Option<DirectoryQuota> {
         let limit = Some(self.figure("max_referenced")?).filter(|limit| *limit > 0);
         // New data is only reserved until its transaction commits.
         let used = self.figure("referenced")?.saturating_add(self.figure("rsv_data")?);
         Some(DirectoryQuota { limit, used })
+    }
+
+    /// The bytes that the subvolume refers to. None unless btrfs knows them.
+    pub fn referenced(&self) -> Option<u64> {
+        self.quota().filter(|_| self.is_exact()).map(|quota| quota.used)
+    }
+
+    /// The bytes that only this subvolume refers to. None unless btrfs knows them.
+    pub fn exclusive(&self) -> Option<u64> {
+        self.figure("exclusive").filter(|_| self.is_exact())
+    }
+
+    /// Simple quotas charge data to the subvolume that has written it, and not to those that refer to it.
+    fn is_exact(&self) -> bool {
+        let mode = std::fs::read_to_string(format!("{}/mode", self.groups));
+        !self.is_inconsistent() && !mode.is_ok_and(|mode| mode.trim() == "squota")
     }
 
     /// True while btrfs counts the groups anew, or has given up counting.

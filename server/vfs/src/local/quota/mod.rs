@@ -58,6 +58,14 @@ impl VolumeState {
     }
 }
 
+/// The bytes in a tree, on XFS with a project quota or on CephFS. `root` is that of the volume.
+pub(super) fn counted_bytes(directory: &OwnedFd, root: &OwnedFd) -> Option<u64> {
+    match projects::quota(directory, root.as_fd()) {
+        Ok(Some(quota)) => Some(quota.used),
+        _ => number_attribute(directory, CEPH_USAGE).ok()?,
+    }
+}
+
 fn number_attribute(directory: &OwnedFd, name: &str) -> Result<Option<u64>, QuotaError> {
     let value = FsObject::Open(directory.as_fd()).attribute(name).map_err(storage_error)?;
     Ok(value.and_then(|value| str::from_utf8(&value).ok()?.parse().ok()))
