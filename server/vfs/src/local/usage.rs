@@ -46,7 +46,7 @@ pub fn exclusive_by_quota(snapshot: &Path) -> io::Result<Option<u64>> {
     Ok(sum_of_subvolumes(&open(snapshot)?, None, QuotaGroup::exclusive)?)
 }
 
-/// The allocated bytes in a directory, without the server's own directories. Adds each object to `visited`.
+/// The allocated bytes of the files in a directory, without the server's own directories. Adds each object to `visited`.
 pub fn used_by_walk(
     directory: &Path,
     snapshots: Option<&str>,
@@ -55,17 +55,12 @@ pub fn used_by_walk(
     let is_excluded = |name: &OsStr| {
         name.to_str().is_some_and(|name| is_internal_directory(name) || Some(name) == snapshots)
     };
-    sum_of_objects(directory, &is_excluded, visited, |_, stat, _| {
-        Ok(stat.st_blocks as u64 * STAT_BLOCK)
-    })
+    sum_of_files(directory, &is_excluded, visited, |_, stat| Ok(stat.st_blocks as u64 * STAT_BLOCK))
 }
 
 /// The bytes of the files in a btrfs snapshot that nothing else shares. Adds each object to `visited`.
 pub fn exclusive_by_walk(snapshot: &Path, visited: &AtomicU64) -> io::Result<u64> {
-    sum_of_objects(snapshot, &|_| false, visited, |object, _, is_directory| match is_directory {
-        true => Ok(0),
-        false => unshared_bytes(object),
-    })
+    sum_of_files(snapshot, &|_| false, visited, |file, _| unshared_bytes(file))
 }
 
 fn sum_of_subvolumes(
@@ -83,19 +78,20 @@ fn sum_of_subvolumes(
 }
 
 /// A file with several names counts once.
-fn sum_of_objects(
+fn sum_of_files(
     tree: &Path,
     is_excluded: &dyn Fn(&OsStr) -> bool,
     visited: &AtomicU64,
-    size_of: impl Fn(BorrowedFd<'_>, &Stat, bool) -> Result<u64, Errno>,
+    size_of: impl Fn(BorrowedFd<'_>, &Stat) -> Result<u64, Errno>,
 ) -> io::Result<u64> {
     let mut linked_files = BTreeSet::new();
     let mut sum = 0;
     for_each_object(tree, is_excluded, &mut |object, is_directory| {
         visited.fetch_add(1, Ordering::Relaxed);
         let stat = rustix::fs::fstat(object)?;
-        if is_directory || stat.st_nlink == 1 || linked_files.insert((stat.st_dev, stat.st_ino)) {
-            sum += size_of(object, &stat, is_directory)?;
+        if !is_directory && (stat.st_nlink == 1 || linked_files.insert((stat.st_dev, stat.st_ino)))
+        {
+            sum += size_of(object, &stat)?;
         }
         Ok(())
     })?;

@@ -16,7 +16,7 @@ const LIMIT_REFERENCED: u64 = 1;
 /// BTRFS_QGROUP_LIMIT_MAX_EXCL.
 const LIMIT_EXCLUSIVE: u64 = 2;
 /// More than btrfs charges to a subvolume for sealing it, and for deleting the subvolumes in it.
-const METADATA_MARGIN: u64 = 4 << 20;
+pub(in crate::local) const METADATA_MARGIN: u64 = 4 << 20;
 
 /// Words 2 and 3 are the UUID of the file system.
 const FS_INFO: Opcode = opcode::read::<[u64; 128]>(IOCTL_GROUP, 31);

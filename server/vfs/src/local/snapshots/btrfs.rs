@@ -4,21 +4,19 @@
 //! of its own, which replaces the placeholder, and the tree gets its name when it is complete. The placeholder of a subvolume that
 //! cannot be copied stays.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 
-use rustix::fs::{AtFlags, RenameFlags};
+use rustix::fs::RenameFlags;
 use rustix::io::Errno;
 
+use super::btrfs_directory;
 use crate::byte_names::encode_name;
-use crate::local::hidden_directories::chown_to_volume_owner;
 use crate::local::quota::btrfs::may_reach_limit;
 use crate::local::subvolumes::calls::{self, Location, open_directory, snapshot_in};
 use crate::local::subvolumes::nested::{self, NestedSubvolume};
 use crate::local::subvolumes::removal::delete_tree;
 use crate::local::subvolumes::reserve::{Purpose, Reserve};
 use crate::local::subvolumes::{is_placeholder, restore_write_time};
-use crate::local::volume::DIRECTORY_MODE;
-use crate::name_rules::BTRFS_SNAPSHOT_DIRECTORY;
 use crate::{OmittedSubvolume, SnapshotAccess, VolumePath};
 
 pub(super) fn create(
@@ -31,7 +29,7 @@ pub(super) fn create(
         tracing::warn!(%errno, "cannot keep a reserve for snapshots on the volume");
     }
     Reserve::draw_for(Purpose::Creation, root, || {
-        let parent = open_or_create(root, directory)?;
+        let parent = btrfs_directory::open_or_create(root, directory)?;
         delete_unfinished(&parent, name)?;
         let partial = partial_name(name);
         let mut copier = TreeCopier { parent: &parent, name, access, omitted: Vec::new() };
@@ -49,7 +47,7 @@ pub(super) fn create(
 }
 
 pub(super) fn delete(root: &OwnedFd, directory: &VolumePath, name: &str) -> Result<(), Errno> {
-    let parent = open_directory(root, directory.as_str())?;
+    let parent = btrfs_directory::open(root, directory)?;
     Reserve::draw_for(Purpose::Deletion, root, || {
         delete_unfinished(&parent, name)?;
         // Clients should not see a snapshot that has lost some of its subvolumes. But a rename needs more space than a deletion.
@@ -75,26 +73,6 @@ fn staged_name(name: &str) -> String {
 fn delete_unfinished(parent: &OwnedFd, name: &str) -> Result<(), Errno> {
     delete_tree(parent, &staged_name(name))?;
     delete_tree(parent, &partial_name(name))
-}
-
-/// The default directory of snapshots is a subvolume, so that a size limit of the volume's root does not apply to it.
-fn open_or_create(root: &OwnedFd, directory: &VolumePath) -> Result<OwnedFd, Errno> {
-    let mut parent = open_directory(root, "")?;
-    for name in directory.components() {
-        if rustix::fs::statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).is_err() {
-            let created = match directory.as_str() {
-                BTRFS_SNAPSHOT_DIRECTORY => calls::create_in(&parent, name),
-                _ => rustix::fs::mkdirat(&parent, name, DIRECTORY_MODE),
-            };
-            match created {
-                Ok(()) => chown_to_volume_owner(parent.as_fd(), name)?,
-                Err(Errno::EXIST) => {}
-                Err(errno) => return Err(errno),
-            }
-        }
-        parent = open_directory(&parent, name)?;
-    }
-    Ok(parent)
 }
 
 struct TreeCopier<'a> {

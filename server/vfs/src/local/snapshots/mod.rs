@@ -5,6 +5,7 @@
 //! Only writable shadow copies are changed through this view.
 
 mod btrfs;
+mod btrfs_directory;
 mod ceph_fuse;
 mod provider;
 mod snapper;
