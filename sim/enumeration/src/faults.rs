@@ -124,6 +124,7 @@ impl Part {
                 ReturnsEmpty,
                 ReturnsOlder,
                 ReturnsMinuteOld,
+                ReturnsSlightlyOlder,
             ],
             Part::Arbiter => &[Stops],
             Part::Volume => &[IsFull],

@@ -161,9 +161,13 @@ impl VolumeDevice for HelperDevice {
         policy: CopyPolicy,
         mark: Option<DiskMark>,
     ) -> Result<Option<DiskFinding>, DeviceError> {
-        let policy = world::with(|world| world.effective_policy(self.host, policy));
-        let mark =
-            mark.filter(|_| world::with(|world| world.follows(Rule::DiskIsReadBeforeItConnects)));
+        let effective = world::with(|world| world.effective_policy(self.host, policy));
+        // The mark would keep a rejected copy apart, whatever its policy has become.
+        let is_read = world::with(|world| {
+            world.follows(Rule::DiskIsReadBeforeItConnects)
+                && (world.follows(Rule::RejectedCopyIsDistrusted) || effective == policy)
+        });
+        let (policy, mark) = (effective, mark.filter(|_| is_read));
         let reconnect = move |volume: &Volume| volume.reconnect(policy, mark);
         request(self.host, async move |helper| helper.in_thread(reconnect).await).await
     }

@@ -473,6 +473,8 @@ planted_bugs! {
     UnconfirmedCopyGranted = "unconfirmed-copy-granted",
     /// A mount is served although it is below the mark of progress that the log records.
     ProgressNotCompared = "progress-not-compared",
+    /// The copy of a host without an earlier record is connected as it is.
+    NewHostTrusted = "new-host-trusted",
     /// Of two disks that have failed within one generation, the one that is reported last is served alone.
     LastReportedDiskTrusted = "last-reported-disk-trusted",
     /// A planned stop closes connections although their requests are still running.

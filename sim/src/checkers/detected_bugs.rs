@@ -195,6 +195,7 @@ pub const FOUND_BY_SEARCH: &[Bug] = &[
     Bug::FailedDiskStaysCurrent,
     Bug::UnconfirmedCopyGranted,
     Bug::ProgressNotCompared,
+    Bug::NewHostTrusted,
     Bug::LastReportedDiskTrusted,
 ];
 

@@ -26,7 +26,7 @@ impl TestCluster {
         let mut cluster = TestCluster::serving(true);
         cluster.run(&[(1, VolumeStep::ConfirmOwner)]);
         let generation = next_generation(cluster.volume());
-        cluster.run(&[(1, VolumeStep::AdvanceGeneration { generation })]);
+        cluster.run(&[(1, VolumeStep::AdvanceGeneration { generation }), (1, disconnected())]);
         cluster.fence_first_node();
         cluster
     }

@@ -118,6 +118,13 @@ fn a_generation_between_two_failed_disks_shows_their_order() {
 }
 
 #[test]
+fn a_copy_that_is_long_behind_is_not_awaited() {
+    let mut cluster = TestCluster::serving(true);
+    cluster.run(&[(2, behind()), (1, disconnected()), (1, progress(1)), (1, behind())]);
+    assert!(cluster.volume().is_generation_due && !cluster.volume().is_newer_copy_unknown);
+}
+
+#[test]
 fn release_0_5_tries_the_disk_that_was_reported_last() {
     let mut cluster = TestCluster::serving_in(RELEASE_0_5);
     cluster.run(&[(1, behind()), (2, behind())]);

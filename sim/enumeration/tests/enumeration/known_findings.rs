@@ -39,6 +39,15 @@ const KNOWN_FINDINGS: &[KnownFinding] = &[
                     .is_some_and(|it| it.is_generation_due && it.owner.is_none())
         },
     },
+    // Either of two disks that fail at almost the same time may have the last writes, so the log waits for both.
+    KnownFinding {
+        name: "both-failed-disks-must-return",
+        oracles: &[Outage],
+        concerns: |case, played| {
+            case.second.is_some()
+                && played.volume.as_ref().is_some_and(|volume| volume.is_newer_copy_unknown)
+        },
+    },
     // A mount that hangs above a working disk looks like a long replay of the journal, which must not be revoked.
     KnownFinding {
         name: "hanging-mount-keeps-its-grant",

@@ -91,6 +91,10 @@ fn rare_pairs_violate_no_oracle() {
         "drbd serving+0 owner-network:stops nested standby-log-disk:returns-empty",
         // An attach that has lost its grant is interrupted.
         "drbd moving+5 standby-helper:hangs-and-returns nested standby-data-disk:returns-invalidated",
+        // A server loses its disk, then the peer that has just caught up, and restarts before it reports either.
+        "drbd stopping+31 standby-data-disk:stops write+1 owner-data-disk:returns-older",
+        // A copy that is long behind is not awaited when the server's disk fails.
+        "drbd serving+0 owner-data-disk:returns-invalidated repair+2 standby-data-disk:stops",
         // An owner that writes nothing gives a failed disk up.
         "shared-disk serving+0 volume:is-full rest owner-storage-path:stops",
     ] {

@@ -74,15 +74,17 @@ fn variants(pattern: &str) -> Vec<Case> {
 }
 
 /// `play_without` plays a case with the rule switched off. Returns what is wrong, if the oracle does not notice that.
+/// The case must pass if only `base` is switched off.
 fn check(
     oracle: Oracle,
     pattern: &str,
+    base: Option<Rule>,
     play_without: impl Fn(Case) -> Option<Oracle>,
 ) -> Result<(), String> {
     let mut others = Vec::new();
     for case in variants(pattern) {
         match play_without(case) {
-            Some(found) if found == oracle && violated(case, None).is_none() => return Ok(()),
+            Some(found) if found == oracle && violated(case, base).is_none() => return Ok(()),
             found => others.extend(found),
         }
     }
@@ -98,7 +100,7 @@ fn each_rule_of_node_helper_and_device_is_needed() {
     let _product = UNCHANGED_PRODUCT.read();
     let mut missed = Vec::new();
     for &(rule, oracle, pattern) in RULES {
-        let result = check(oracle, pattern, |case| violated(case, Some(rule)));
+        let result = check(oracle, pattern, None, |case| violated(case, Some(rule)));
         missed.extend(result.err().map(|problem| format!("without {rule:?}, {problem}")));
     }
     assert!(missed.is_empty(), "{missed:#?}");
@@ -143,7 +145,7 @@ fn each_planted_bug_of_moving_volumes_is_found() {
         (
             GenerationOnlyAtMounts,
             StaleData,
-            "drbd serving standby-data-disk:stops reaction+* owner-data-disk:stops",
+            "drbd serving replication-link:stops reaction+* owner-data-disk:returns-empty",
         ),
         (
             GranteeOutdatesPeer,
@@ -156,18 +158,25 @@ fn each_planted_bug_of_moving_volumes_is_found() {
             "drbd starting+24 standby-data-disk:stops reaction+* owner-host:stops",
         ),
         (UnconfirmedCopyGranted, StaleData, "drbd founding"),
+        (
+            NewHostTrusted,
+            IncompleteStandby,
+            "drbd serving standby-data-disk:returns-minute-old reaction+* standby-log-disk:returns-empty",
+        ),
         (ProgressNotCompared, StaleData, "shared-disk serving shared-storage:returns-minute-old"),
         (
             LastReportedDiskTrusted,
             StaleData,
-            "drbd serving standby-data-disk:stops write+* owner-data-disk:stops",
+            "drbd serving owner-data-disk:stops write+* standby-data-disk:stops",
         ),
     ];
     let mut missed = Vec::new();
     for (bug, oracle, pattern) in bugs {
-        let result = check(oracle, pattern, |case| {
+        // A copy that has kept the generation is served only if somebody fills an empty disk from it by hand.
+        let base = (bug == GenerationOnlyAtMounts).then_some(EmptyDiskWaitsForServer);
+        let result = check(oracle, pattern, base, |case| {
             planted::plant(bug.name());
-            let found = violated(case, None);
+            let found = violated(case, base);
             planted::clear();
             found
         });

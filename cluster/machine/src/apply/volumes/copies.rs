@@ -96,14 +96,18 @@ impl MovingVolume {
         earlier: &VolumeHost,
         was_generation_due: bool,
     ) {
-        let Some(host) = self.host(earlier.incarnation.node) else { return };
-        let has_failed = earlier.copy == CopyStatus::Current && host.copy == CopyStatus::Unverified;
+        let node = earlier.incarnation.node;
+        let has_failed =
+            earlier.copy == CopyStatus::Current && self.copy_status(node) == CopyStatus::Unverified;
         // A connected peer may have caught up without a report.
-        let had_peer =
-            earlier.incarnation == host.incarnation && earlier.report.is_confirmed_by_peer;
+        let had_peer = earlier.report.is_confirmed_by_peer;
+        let may_be_newer = |peer: &VolumeHost| {
+            let may_have_generation = was_generation_due || peer.copy == CopyStatus::Unverified;
+            had_peer || may_have_generation && peer.progress == self.progress
+        };
+        let mut peers = self.hosts.iter().filter(|host| host.incarnation.node != node);
         // A rejected copy has not been in use, and does not connect without a server.
-        let may_peer_be_newer =
-            (was_generation_due || had_peer) && self.hosts.len() > 1 && !self.has_rejected_copy();
+        let may_peer_be_newer = peers.any(may_be_newer) && !self.has_rejected_copy();
         if has_failed && may_peer_be_newer && self.current_copies().next().is_none() {
             self.is_newer_copy_unknown = true;
             self.copy_revision += 1;
