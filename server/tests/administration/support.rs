@@ -1,11 +1,12 @@
 //! A cluster of one node in a temporary directory, and files as people save them.
 
 use std::fs::{self, File, Permissions};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -41,6 +42,13 @@ pub fn wait_until(what: &str, condition: impl Fn() -> bool) {
         assert!(start.elapsed() < Duration::from_secs(120), "not in time: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// A port that is free now may be given to another test before the node binds it, unless each node has its own address.
+fn unique_loopback_address() -> Ipv4Addr {
+    static HOSTS: AtomicU8 = AtomicU8::new(1);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    Ipv4Addr::new(127, HOSTS.fetch_add(1, Ordering::Relaxed), high, low)
 }
 
 /// A text as editors save it, with the name of each form.
@@ -96,7 +104,8 @@ impl TestHost {
 
     fn configure(&self) {
         let volume = self.path("volume");
-        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let address = unique_loopback_address();
+        let listeners = [(); 2].map(|()| TcpListener::bind((address, 0)).unwrap());
         let [smb, peer] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
         let text = format!(
             "[node]\nid = 1\nname = \"Zürich\"\nfolder = \"node\"\n[smb]\nlisten = [\"{smb}\"]\n\
@@ -187,6 +196,12 @@ impl TestHost {
 
 impl Drop for TestHost {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!(
+                "the node's log:\n{}",
+                fs::read_to_string(self.path("node.log")).unwrap_or_default()
+            );
+        }
         self.kill();
     }
 }
