@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io;
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -12,7 +12,9 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::SealFlags;
 use rustix::process::{Pid, PidfdFlags, Signal};
 
-use super::{ProgramError, RunningProgram, isolated_command, locate, memory_file, missing};
+use super::{
+    ProgramError, RunningProgram, SEARCH_PATH, isolated_command, locate, memory_file, missing,
+};
 
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(30);
 /// Enough for the accounts of a large Samba server.
@@ -70,7 +72,10 @@ impl Program {
         package: &str,
         arguments: &[&str],
     ) -> Result<Program, ProgramError> {
-        locate(name, package)?;
+        let path = std::env::var_os("PATH").unwrap_or_else(|| SEARCH_PATH.into());
+        if !std::env::split_paths(&path).any(|directory| directory.join(name).is_file()) {
+            return Err(missing(name, package));
+        }
         let options =
             ["--pdeathsig", "KILL", "--bounding-set", "-mknod", "--inh-caps", "-mknod", "--"];
         let program = Program::of_user("setpriv", "util-linux", &options);
@@ -88,6 +93,13 @@ impl Program {
 
     pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Program {
         self.command.env(name, value);
+        self
+    }
+
+    /// Passes on no other variable of this process than these.
+    pub fn keep_only_variables(mut self, names: &[&str]) -> Program {
+        let kept = names.iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
+        self.command.env_clear().envs(kept);
         self
     }
 
@@ -124,7 +136,41 @@ impl Program {
 
     /// Waits for the program, whatever its exit status. A daemon that it starts is left running.
     pub fn finish(&mut self) -> Result<Finished, ProgramError> {
+        self.finish_in_time()?.map_err(|_| {
+            let seconds = self.time_limit.unwrap_or_default().as_secs();
+            self.cannot_run(&io::Error::other(format!(
+                "it did not finish within {seconds} s, and was killed"
+            )))
+        })
+    }
+
+    /// Like [`Program::finish`]. The inner error has the output of a program that was killed at its time limit.
+    pub fn finish_in_time(&mut self) -> Result<Result<Finished, Finished>, ProgramError> {
         self.spawn_and_wait().map_err(|error| self.cannot_run(&error))
+    }
+
+    /// Like [`Program::finish`], without a time limit. `keep` gets each line of the standard output as it comes, and says
+    /// whether the line belongs into the result.
+    pub fn finish_filtering(
+        &mut self,
+        mut keep: impl FnMut(&str) -> bool,
+    ) -> Result<Finished, ProgramError> {
+        let mut follow = || {
+            let stderr = memory_file(&[])?;
+            let mut child =
+                self.command.stdout(Stdio::piped()).stderr(stderr.try_clone()?).spawn()?;
+            let mut stdout = String::new();
+            for line in
+                BufReader::new(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?).split(b'\n')
+            {
+                let line = String::from_utf8_lossy_owned(line?) + "\n";
+                if keep(&line) && (stdout.len() as u64) < OUTPUT_BYTES_MAX {
+                    stdout += &line;
+                }
+            }
+            Ok(Finished { status: child.wait()?, stdout, stderr: seal_and_read(&stderr)? })
+        };
+        follow().map_err(|error| self.cannot_run(&error))
     }
 
     /// Starts the program without a time limit. `name` stands for it in errors.
@@ -138,23 +184,22 @@ impl Program {
         RunningProgram::spawn(name, &mut self.command).map_err(|error| self.cannot_run(&error))
     }
 
-    fn spawn_and_wait(&mut self) -> io::Result<Finished> {
+    fn spawn_and_wait(&mut self) -> io::Result<Result<Finished, Finished>> {
         let stdout = memory_file(&[])?;
         let stderr = memory_file(&[])?;
         self.command.stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
         let mut child = self.command.spawn()?;
-        if let Some(limit) = self.time_limit
-            && let Err(error) = wait_for_exit(&child, limit)
+        let is_in_time = self.time_limit.map_or(Ok(true), |limit| exits_within(&child, limit));
+        // A program of the user leads no process group.
+        if !matches!(is_in_time, Ok(true))
+            && rustix::process::kill_process_group(Pid::from_child(&child), Signal::KILL).is_err()
         {
-            // A program of the user leads no process group.
-            if rustix::process::kill_process_group(Pid::from_child(&child), Signal::KILL).is_err() {
-                child.kill()?;
-            }
-            child.wait()?;
-            return Err(error);
+            child.kill()?;
         }
         let status = child.wait()?;
-        Ok(Finished { status, stdout: seal_and_read(&stdout)?, stderr: seal_and_read(&stderr)? })
+        let finished =
+            Finished { status, stdout: seal_and_read(&stdout)?, stderr: seal_and_read(&stderr)? };
+        Ok(if is_in_time? { Ok(finished) } else { Err(finished) })
     }
 
     fn command_line(&self) -> String {
@@ -184,15 +229,11 @@ fn seal_and_read(file: &File) -> io::Result<String> {
     Ok(String::from_utf8_lossy_owned(bytes))
 }
 
-fn wait_for_exit(child: &Child, limit: Duration) -> io::Result<()> {
+fn exits_within(child: &Child, limit: Duration) -> io::Result<bool> {
     let process = rustix::process::pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
     let timeout = Timespec::try_from(limit).map_err(io::Error::other)?;
     let mut exit = [PollFd::new(&process, PollFlags::IN)];
-    if rustix::io::retry_on_intr(|| rustix::event::poll(&mut exit, Some(&timeout)))? == 0 {
-        let message = format!("it did not finish within {} s, and was killed", limit.as_secs());
-        return Err(io::Error::new(io::ErrorKind::TimedOut, message));
-    }
-    Ok(())
+    Ok(rustix::io::retry_on_intr(|| rustix::event::poll(&mut exit, Some(&timeout)))? > 0)
 }
 
 #[cfg(test)]

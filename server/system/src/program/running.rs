@@ -1,8 +1,8 @@
 //! A program that works for a long time, or through pipes.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::process::{Child, Command};
+use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::process::{Child, ChildStdin, Command};
 
 use super::memory_file;
 use crate::input::printable;
@@ -18,22 +18,38 @@ pub struct RunningProgram {
     name: String,
     child: Child,
     complaints: File,
+    fails_at_warnings: bool,
 }
 
 impl RunningProgram {
     pub(super) fn spawn(name: &str, command: &mut Command) -> io::Result<RunningProgram> {
         let complaints = memory_file(&[])?;
         let child = command.stderr(complaints.try_clone()?).spawn()?;
-        Ok(RunningProgram { name: name.to_owned(), child, complaints })
+        Ok(RunningProgram { name: name.to_owned(), child, complaints, fails_at_warnings: false })
+    }
+
+    /// For a program that only warns when its result is incomplete.
+    pub fn failing_at_warnings(self) -> RunningProgram {
+        RunningProgram { fails_at_warnings: true, ..self }
+    }
+
+    /// Gives the program all its input through its pipe. The program must read that before it writes much.
+    pub fn feed(mut self, input: &[u8]) -> io::Result<RunningProgram> {
+        let written = self.child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?.write_all(input);
+        match written {
+            Ok(()) => Ok(self),
+            // The program's complaint explains a broken pipe.
+            Err(error) => Err(self.finish().err().unwrap_or(error)),
+        }
     }
 
     /// Closes the program's input, and waits for its end. Fails with its complaint unless it has succeeded.
     pub fn finish(mut self) -> io::Result<()> {
         let status = self.child.wait()?;
-        if status.success() {
+        let length = self.complaints.metadata()?.len();
+        if status.success() && (length == 0 || !self.fails_at_warnings) {
             return Ok(());
         }
-        let length = self.complaints.metadata()?.len();
         self.complaints.seek(SeekFrom::Start(length.saturating_sub(COMPLAINT_BYTES_MAX)))?;
         let mut complaint = Vec::new();
         self.complaints.take(COMPLAINT_BYTES_MAX).read_to_end(&mut complaint)?;
@@ -78,23 +94,24 @@ impl RunningProgram {
 
     /// Passes the program's output to `receiver`, and returns its length once both have succeeded. `progress` gets the
     /// length so far.
-    pub fn pipe_to(
+    pub fn pipe_to(self, receiver: RunningProgram, progress: impl FnMut(u64)) -> io::Result<u64> {
+        self.pipe_through(|from, to| io::copy(from, to).map(drop), receiver, progress)
+    }
+
+    /// Like [`RunningProgram::pipe_to`], with a filter between the two programs. The length is that of the filter's output.
+    pub fn pipe_through(
         mut self,
+        filter: fn(&mut dyn Read, &mut dyn Write) -> io::Result<()>,
         mut receiver: RunningProgram,
-        mut progress: impl FnMut(u64),
+        progress: impl FnMut(u64),
     ) -> io::Result<u64> {
-        let mut from = self.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let mut to = receiver.child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let mut buffer = vec![0; COPY_BUFFER_BYTES];
-        let mut total = 0;
-        let mut written = Ok(());
-        while written.is_ok()
-            && let count @ 1.. = from.read(&mut buffer)?
-        {
-            written = to.write_all(&buffer[..count]);
-            total += count as u64;
-            progress(total);
-        }
+        let from = self.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let pipe = receiver.child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let mut from = BufReader::with_capacity(COPY_BUFFER_BYTES, from);
+        let mut to =
+            BufWriter::with_capacity(COPY_BUFFER_BYTES, CountingPipe { pipe, total: 0, progress });
+        let written = filter(&mut from, &mut to).and_then(|()| to.flush());
+        let total = to.get_ref().total;
         drop((from, to));
         // The failure of one program makes the other one fail, too, so the first failure is reported.
         match (self.finish(), written, receiver.finish()) {
@@ -104,6 +121,25 @@ impl RunningProgram {
             (Ok(()), Ok(()), Err(receiver_failure)) => Err(receiver_failure),
             (Ok(()), Err(pipe_failure), Ok(())) => Err(pipe_failure),
         }
+    }
+}
+
+struct CountingPipe<P> {
+    pipe: ChildStdin,
+    total: u64,
+    progress: P,
+}
+
+impl<P: FnMut(u64)> Write for CountingPipe<P> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.pipe.write(bytes)?;
+        self.total += count as u64;
+        (self.progress)(self.total);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.pipe.flush()
     }
 }
 
