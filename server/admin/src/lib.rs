@@ -8,6 +8,7 @@ mod access_explanation;
 mod acl;
 mod addresses;
 mod audit;
+mod backup;
 mod built_in_names;
 mod client;
 pub mod connection_slots;
@@ -51,7 +52,7 @@ pub use audit::{ActionOutcome, AdminAction, AuditActor, access_name};
 pub use client::{AdminClient, AdminError};
 pub use contacts::{MemberContacts, monitor_members};
 pub use doctor::finding_from_proto as finding_from_wire;
-pub use maintenance::{LatestMaintenanceReport, VolumeRecord};
+pub use maintenance::LatestMaintenanceReport;
 pub use names::{
     InvalidName, check_group_name, check_share_name, check_stored_user_name, check_user_name,
 };

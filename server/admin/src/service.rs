@@ -178,7 +178,7 @@ impl Admin for AdminService {
 
     async fn report_maintenance(&self, request: Request<pb::MaintenanceReport>) -> Reply<pb::Done> {
         let joined = self.joined()?;
-        joined.maintenance.set(request.into_inner(), joined.node.clock.boot())?;
+        joined.maintenance.set(request.into_inner(), joined.node.clock.boot()).await?;
         Ok(Response::new(pb::Done {}))
     }
 

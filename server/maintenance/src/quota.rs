@@ -56,6 +56,35 @@ pub async fn remedy(refusal: AdminError, node: &NodeSelector, share: &pb::Share)
     limit_subvolume(&volume, &directory_of(&volume, share), limit)
 }
 
+/// Gives a directory of a restored volume the quota that it had. On XFS, that needs a mount with project quotas.
+pub fn limit_restored_directory(
+    volume: &Path,
+    directory: &Path,
+    limit: Option<u64>,
+) -> CommandResult {
+    if subvolumes::is_on_btrfs(volume) {
+        return limit_subvolume(volume, directory, limit);
+    }
+    match project_mount(volume, directory)? {
+        Some(mount_point) => ProjectQuotas { mount_point: &mount_point }.set_limit(
+            directory,
+            projects::own_project(directory)?,
+            limit,
+        ),
+        None => Ok(()),
+    }
+}
+
+/// The mount point of the XFS on which `directory` can have a project quota.
+fn project_mount(volume: &Path, directory: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let mounts = MountTable::mounted()?;
+    let mount = mounts
+        .entry_containing(directory)
+        .filter(|mount| mount.fs_type == "xfs" && mount.has_option("prjquota"));
+    // The root of a volume has the server's own directories, whose files must move to and from all projects.
+    Ok(mount.filter(|_| directory != volume).map(|mount| mount.mount_point.clone()))
+}
+
 pub fn limit_subvolume(volume: &Path, subvolume: &Path, limit: Option<u64>) -> CommandResult {
     let btrfs = |arguments: &[&str], directory: &Path| {
         let directory = directory.to_string_lossy();
@@ -79,12 +108,7 @@ pub async fn update_project(
         return Ok(());
     };
     let directory = directory_of(&volume, share);
-    let mounts = MountTable::mounted()?;
-    let mount = mounts
-        .entry_containing(&directory)
-        .filter(|mount| mount.fs_type == "xfs" && mount.has_option("prjquota"));
-    // The root of a volume has the server's own directories, whose files must move to and from all projects.
-    let Some(mount) = mount.filter(|_| directory != volume) else { return Ok(()) };
+    let Some(mount_point) = project_mount(&volume, &directory)? else { return Ok(()) };
     let shares = client.shares().await?;
     let limit = directory_limit(&volume, share, &shares);
     let is_nested = |other: &&pb::Share| {
@@ -106,7 +130,7 @@ pub async fn update_project(
         );
         return Ok(());
     }
-    let quotas = ProjectQuotas { mount_point: &mount.mount_point };
+    let quotas = ProjectQuotas { mount_point: &mount_point };
     quotas.set_limit(&directory, project, limit).map_err(|error| {
         anyhow!("cannot set the quota of {}: {error}", printable(&directory.to_string_lossy()))
     })

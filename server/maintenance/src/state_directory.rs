@@ -8,12 +8,14 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::bail;
 use clap::Args;
+use holdfast_admin::pb;
 use holdfast_admin::scrub::ScrubRecords;
-use holdfast_admin::{VolumeRecord, pb};
 use holdfast_host::notification::Delivery;
 use holdfast_system::files::{with_path, write_atomically};
 use holdfast_terminal::CommandResult;
 use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::incident::Incident;
 
@@ -25,6 +27,10 @@ const FAILURE_FILE: &str = "delivery-failure";
 const SCRUBS_FILE: &str = "scrubs";
 /// An encoded `MaintenanceReport`, with only its backups.
 const BACKUPS_FILE: &str = "backups";
+/// With the number of a volume. JSON: what the last copy of this host lacks.
+const GAPS_PREFIX: &str = "backup-gaps-";
+/// With the number of a volume. Empty.
+const PROTECTED_PREFIX: &str = "backup-protected-";
 /// Empty. Locked during a scrub, and created at the first start.
 const SCRUB_LOCK_FILE: &str = "scrub.lock";
 
@@ -110,34 +116,47 @@ impl StateDirectory {
         self.read_report(BACKUPS_FILE).backups
     }
 
+    /// Keeps `backup`, unless a later record of its volume is there.
     pub fn record_backup(&self, backup: &pb::Backup) -> CommandResult {
-        self.keep_latest(BACKUPS_FILE, backup, |report| &mut report.backups)
+        let directory = File::open(&self.path).map_err(|error| with_path(&self.path, &error))?;
+        directory.lock()?;
+        if backup.has_protected_settings {
+            self.note_protected_backup(backup.volume)?;
+        }
+        let mut report = self.read_report(BACKUPS_FILE);
+        let supersedes = |known: &pb::Backup| {
+            known.volume == backup.volume && known.updated_micros >= backup.updated_micros
+        };
+        if report.backups.iter().any(supersedes) {
+            return Ok(());
+        }
+        report.backups.retain(|known| known.volume != backup.volume);
+        report.backups.push(backup.clone());
+        self.write(BACKUPS_FILE, &report.encode_to_vec())
+    }
+
+    /// True once the backup of the volume has had settings that only root can write.
+    pub fn has_seen_protected_backup(&self, volume: u64) -> bool {
+        self.path.join(format!("{PROTECTED_PREFIX}{volume}")).exists()
+    }
+
+    pub fn note_protected_backup(&self, volume: u64) -> CommandResult {
+        if self.has_seen_protected_backup(volume) {
+            return Ok(());
+        }
+        self.write(&format!("{PROTECTED_PREFIX}{volume}"), b"")
+    }
+
+    pub fn backup_gaps<G: DeserializeOwned + Default>(&self, volume: u64) -> G {
+        self.read(&format!("{GAPS_PREFIX}{volume}"), |bytes| Ok(serde_json::from_slice(bytes)?))
+    }
+
+    pub fn record_backup_gaps(&self, volume: u64, gaps: &impl Serialize) -> CommandResult {
+        self.write(&format!("{GAPS_PREFIX}{volume}"), &serde_json::to_vec(gaps)?)
     }
 
     fn read_report(&self, name: &str) -> pb::MaintenanceReport {
         self.read(name, |bytes| Ok(pb::MaintenanceReport::decode(bytes)?))
-    }
-
-    /// Adds `record` to its list in the file `name`, unless a later one of its volume is there.
-    fn keep_latest<R: VolumeRecord + Clone>(
-        &self,
-        name: &str,
-        record: &R,
-        list: fn(&mut pb::MaintenanceReport) -> &mut Vec<R>,
-    ) -> CommandResult {
-        let directory = File::open(&self.path).map_err(|error| with_path(&self.path, &error))?;
-        directory.lock()?;
-        let mut report = self.read_report(name);
-        let records = list(&mut report);
-        let supersedes = |known: &R| {
-            known.volume() == record.volume() && known.time_micros() >= record.time_micros()
-        };
-        if records.iter().any(supersedes) {
-            return Ok(());
-        }
-        records.retain(|known| known.volume() != record.volume());
-        records.push(record.clone());
-        self.write(name, &report.encode_to_vec())
     }
 
     /// When the service first ran on this host, as a time since the Unix epoch.

@@ -484,7 +484,9 @@ fn joined_node(
         log_metrics,
         contacts: MemberContacts::default(),
         canary: Arc::default(),
-        maintenance: LatestMaintenanceReport::default(),
+        maintenance: LatestMaintenanceReport::load(
+            DataDirectory::at(&config.data_directory).maintenance_report(),
+        ),
     }
 }
 

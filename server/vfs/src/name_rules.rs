@@ -19,8 +19,14 @@ pub const MAX_NAME_BYTES: usize = 255;
 /// is hidden, and cannot be reached by name.
 pub const STAGING_DIRECTORY: &str = ".holdfast";
 
-/// The directory in the staging directory with the settings and snapshots of `holdfast backup`.
+/// The directory in the staging directory with the snapshots of `holdfast backup`.
 pub const BACKUP_DIRECTORY: &str = ".holdfast/backup";
+
+/// The directory with the settings and secrets of `holdfast backup`. Only root can enter it.
+pub const BACKUP_TARGET_DIRECTORY: &str = ".holdfast/backup-target";
+
+/// Exists while `holdfast backup restore` fills the volume, and after an interruption of that.
+pub const RESTORATION_DIRECTORY: &str = ".holdfast/backup/restoration";
 
 /// The directory at the root of a btrfs volume with its snapshots, unless the configuration names another one.
 pub const BTRFS_SNAPSHOT_DIRECTORY: &str = ".holdfast-snapshots";

@@ -1,6 +1,7 @@
 //! The verdict on a node and its cluster. `holdfast status`, `holdfast doctor`, systemd's status line, the console and
 //! the metrics all take it from here, so that they cannot disagree.
 
+mod backup;
 mod maintenance;
 mod problem;
 mod problems;

@@ -124,7 +124,7 @@ fn format_maintenance(status: &pb::StatusReply) -> String {
     let working: Vec<String> = working.map(|(node, _)| node.to_string()).collect();
     if !working.is_empty() {
         text += &format!("notify    by node {}\n", working.join(", "));
-    } else if status.nodes.iter().any(|node| node.maintenance.is_some()) {
+    } else if status.nodes.iter().any(|node| node.running_maintenance().is_some()) {
         text += "notify    nobody is told of problems: see docs/notifications.md\n";
     }
     text

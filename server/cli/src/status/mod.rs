@@ -284,7 +284,7 @@ pub fn node_json(node: &pb::Node) -> Value {
         "broken_links": node.broken_links,
         "serves": node.serves,
         "volumes": json::array(&node.volume_conditions, volume_condition_json),
-        "maintenance": node.maintenance.as_ref().map(maintenance_json),
+        "maintenance": node.running_maintenance().map(maintenance_json),
     })
 }
 
@@ -310,6 +310,12 @@ fn maintenance_json(report: &pb::MaintenanceReport) -> Value {
             "sent_bytes": backup.sent_bytes,
             "duration_millis": backup.duration_millis,
             "failure": json::nonempty(&backup.failure),
+            "missing": backup.gap_count,
+            "proved": json::nonzero(backup.proved_micros),
+            "proved_files": backup.proved_files,
+            "proof_failure": json::nonempty(&backup.proof_failure),
+            "damage": json::nonempty(&backup.damage),
+            "cleanup_failure": json::nonempty(&backup.cleanup_failure),
         })
     };
     json!({

@@ -85,6 +85,11 @@ impl DataDirectory {
         self.path.join("krb5.keytab")
     }
 
+    /// Path of the last records of this host's backups and scrubs.
+    pub fn maintenance_report(&self) -> PathBuf {
+        self.path.join("maintenance-report")
+    }
+
     /// Path of the write-ahead log.
     pub fn wal(&self) -> PathBuf {
         self.path.join("wal")

@@ -1,16 +1,18 @@
 //! The volume, node and records with which the commands on the owner work.
 
-use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::NodeConfig;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_terminal::argument_values::parse_volume_id;
+use holdfast_terminal::node_account::NodeAccount;
 use holdfast_terminal::{CommandResult, block_on};
-use holdfast_vfs::local::subvolumes;
 
-use crate::local_node::{MaintenanceArguments, read_status};
+use super::gap::Gap;
+use super::manifest::Manifest;
+use crate::local_node::{MaintenanceArguments, connect, read_status};
 use crate::state_directory::StateDirectory;
 use crate::volume_job::ServedVolume;
 
@@ -33,21 +35,32 @@ pub struct BackupContext<'s> {
 
 impl BackupVolume {
     pub fn open(&self) -> anyhow::Result<BackupContext<'_>> {
-        let config = self.host.config.load()?;
-        let status = block_on(async { Ok(read_status(&config).await?) })?;
-        let volume = ServedVolume::find(&config, &status, self.volume)?;
-        if !subvolumes::is_subvolume(&volume.root) {
-            bail!(
-                "{} is not the root of a btrfs or of one of its subvolumes. Use another backup program: see docs/backup.md",
-                volume.root.display()
-            );
-        }
-        self.host.state.create()?;
-        Ok(BackupContext { config, status, volume, state: &self.host.state })
+        BackupContext::open(&self.host, self.volume)
     }
 }
 
 impl BackupContext<'_> {
+    pub fn open(host: &MaintenanceArguments, volume: u64) -> anyhow::Result<BackupContext<'_>> {
+        let config = host.config.load()?;
+        let status = block_on(async { Ok(read_status(&config).await?) })?;
+        let volume = ServedVolume::find(&config, &status, volume)?;
+        host.state.create()?;
+        Ok(BackupContext { config, status, volume, state: &host.state })
+    }
+
+    pub fn node_account(&self) -> NodeAccount {
+        NodeAccount::of(&DataDirectory::at(&self.config.data_directory))
+    }
+
+    /// The gaps of the last copy that this host has made, and when that was taken.
+    pub fn recorded_gaps(&self) -> (u64, Vec<Gap>) {
+        self.state.backup_gaps(self.volume.id)
+    }
+
+    pub fn record_gaps(&self, manifest: &Manifest) -> CommandResult {
+        self.state.record_backup_gaps(self.volume.id, &(manifest.taken_micros, &manifest.gaps))
+    }
+
     /// The newest record that this host or its node knows.
     pub fn latest_record(&self) -> pb::Backup {
         let volume = self.volume.id;
@@ -58,8 +71,24 @@ impl BackupContext<'_> {
 
     /// The record supersedes the latest one even if that host's clock was ahead.
     pub fn record(&self, record: pb::Backup) -> CommandResult {
-        let updated_micros = now_micros().max(self.latest_record().updated_micros + 1);
-        self.state.record_backup(&pb::Backup { volume: self.volume.id, updated_micros, ..record })
+        let attempted_micros = now_micros();
+        let updated_micros =
+            attempted_micros.max(self.latest_record().updated_micros.saturating_add(1));
+        let volume = self.volume.id;
+        let record = pb::Backup { volume, updated_micros, attempted_micros, ..record };
+        self.state.record_backup(&record)?;
+        // The service reports it, too, but only within seconds, and only if it runs.
+        let report = pb::MaintenanceReport {
+            backups: vec![record],
+            is_without_service: true,
+            ..Default::default()
+        };
+        if let Err(error) =
+            block_on(async { Ok(connect(&self.config).await?.report_maintenance(report).await?) })
+        {
+            eprintln!("The node has not taken the result, so the status shows it later: {error}");
+        }
+        Ok(())
     }
 }
 

@@ -1,16 +1,46 @@
-//! The description of one copy, which the sender passes to the other site when all its parts are there.
+//! The description of one copy. The target gets it last, so a copy without one is incomplete.
 
 use std::io;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
+use holdfast_system::files::entry_names;
 use holdfast_system::input::printable;
 use holdfast_vfs::VolumePath;
 use serde::{Deserialize, Serialize};
 
+use super::gap::Gap;
+use super::objects::ObjectMetadata;
+
 pub const FORMAT_VERSION: u32 = 1;
+const LISTED_GAPS_MAX: usize = 1000;
+const PRINTED_GAPS_MAX: usize = 20;
 const PART_NAME_LENGTH_MAX: usize = 64;
 
+pub struct Description {
+    pub manifest: Manifest,
+    /// The cluster's export, encrypted for the recovery key.
+    pub settings: Vec<u8>,
+}
+
+impl Description {
+    /// A line with the manifest, and then the settings.
+    pub fn encode(&self) -> anyhow::Result<Vec<u8>> {
+        Ok([&serde_json::to_vec(&self.manifest)?, &b"\n"[..], &self.settings].concat())
+    }
+
+    pub fn parse(bytes: &[u8]) -> anyhow::Result<Description> {
+        let mut sections = bytes.splitn(2, |byte| *byte == b'\n');
+        let manifest = Manifest::parse(sections.next().unwrap_or_default())?;
+        let settings = sections.next().unwrap_or_default().to_vec();
+        if settings.len() as u64 != manifest.settings_bytes {
+            bail!("the settings of the copy are incomplete, or too large");
+        }
+        Ok(Description { manifest, settings })
+    }
+}
+
+/// The fields after `parts` are missing from the copies of release 0.5.0.
 #[derive(Serialize, Deserialize)]
 pub struct Manifest {
     pub version: u32,
@@ -25,10 +55,24 @@ pub struct Manifest {
     pub settings_bytes: u64,
     /// The root of the volume comes first, and each subvolume before those in it.
     pub parts: Vec<Part>,
+    /// The volume's root directory, which restic does not store.
+    pub root: Option<ObjectMetadata>,
+    /// The files were read while clients wrote.
+    #[serde(default)]
+    pub is_live: bool,
+    /// The sum of the lengths of the files.
+    pub size_bytes: Option<u64>,
+    /// What was sent for this copy.
+    pub added_bytes: Option<u64>,
+    #[serde(default)]
+    pub gap_count: u64,
+    /// The first gaps.
+    #[serde(default)]
+    pub gaps: Vec<Gap>,
 }
 
-/// The snapshot of one subvolume.
-#[derive(Serialize, Deserialize)]
+/// One subvolume. On other file systems, a directory with a size limit.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Part {
     /// From the root of the volume.
     pub path: String,
@@ -47,11 +91,25 @@ impl PartName {
         PartName(format!("{subvolume}-{time_micros}"))
     }
 
+    /// The name of the snapshot with all subvolumes. No subvolume has the id 0.
+    pub fn of_whole_tree(time_micros: u64) -> PartName {
+        PartName::new(0, time_micros)
+    }
+
+    pub fn is_whole_tree(&self) -> bool {
+        self.is_of_same_subvolume(&PartName::of_whole_tree(0))
+    }
+
+    pub fn is_valid(text: &str) -> bool {
+        let is_number =
+            |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_digit());
+        text.len() <= PART_NAME_LENGTH_MAX
+            && text.split_once('-').is_some_and(|(id, time)| is_number(id) && is_number(time))
+    }
+
     pub fn all_in(directory: &Path) -> io::Result<Vec<PartName>> {
-        Ok(super::archive::names_in(directory)?
-            .into_iter()
-            .filter_map(|name| name.try_into().ok())
-            .collect())
+        let names = entry_names(directory, &|_| false)?.into_iter();
+        Ok(names.filter_map(|name| name.into_string().ok()?.try_into().ok()).collect())
     }
 
     pub fn as_str(&self) -> &str {
@@ -67,15 +125,10 @@ impl TryFrom<String> for PartName {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> anyhow::Result<PartName> {
-        let is_number = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_digit());
-        match text.split_once('-') {
-            Some((id, time))
-                if is_number(id) && is_number(time) && text.len() <= PART_NAME_LENGTH_MAX =>
-            {
-                Ok(PartName(text))
-            }
-            _ => bail!("that is not the name of a snapshot"),
+        if !PartName::is_valid(&text) {
+            bail!("that is not the name of a snapshot");
         }
+        Ok(PartName(text))
     }
 }
 
@@ -95,6 +148,32 @@ impl Manifest {
             bail!("the manifest of the copy has a path that is not in the volume");
         }
         Ok(manifest)
+    }
+
+    pub fn set_results(&mut self, gaps: &[Gap], added_bytes: u64) {
+        self.added_bytes = Some(added_bytes);
+        self.gap_count = gaps.len() as u64;
+        self.gaps = gaps.iter().take(LISTED_GAPS_MAX).cloned().collect();
+    }
+
+    fn unlisted_gap_count(&self) -> u64 {
+        self.gap_count.saturating_sub(self.gaps.len() as u64)
+    }
+
+    /// True if a gap may be at, in or above `path`.
+    pub fn lacks_any_of(&self, path: &str) -> bool {
+        self.unlisted_gap_count() > 0 || self.gaps.iter().any(|gap| gap.overlaps(path))
+    }
+
+    pub fn print_gaps(&self, path: &str) {
+        let mut gaps = self.gaps.iter().filter(|gap| gap.overlaps(path));
+        for gap in gaps.by_ref().take(PRINTED_GAPS_MAX) {
+            println!("  {}", gap.describe().sentence());
+        }
+        let further = gaps.count() as u64 + self.unlisted_gap_count();
+        if further > 0 {
+            println!("  and up to {further} more");
+        }
     }
 }
 

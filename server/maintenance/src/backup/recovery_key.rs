@@ -1,17 +1,21 @@
-//! The key of `age` that decrypts the settings in a copy. The cluster keeps only its public half, which is also its fingerprint.
+//! The key of `age` that decrypts the settings in a copy, and is a password of a repository.
+//!
+//! The cluster keeps only its public half, which is also its fingerprint.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::Args;
+use holdfast_system::input::{SizeLimit, read_text_file};
 use holdfast_system::program::Program;
 use holdfast_terminal::CommandResult;
+use zeroize::Zeroizing;
 
 #[derive(Args)]
 pub struct RecoveryKeyArguments {
-    /// The file with the key that decrypts the settings of a copy. It is created if it is missing and the volume has no key yet.
-    /// Keep it off the cluster and off the other site [default: the key of the present schedule]
+    /// The file with the key that opens the copies without the cluster. It is created if it is missing and the volume has no key yet.
+    /// Keep it off the cluster and off the target [default: the key of the present schedule]
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
     /// Replace the key of the present schedule by that in --recovery-key, which is created if it is missing
@@ -24,6 +28,8 @@ pub struct ChosenKey {
     pub recipient: String,
     /// What the administrator must know about the key and its file.
     pub explanation: String,
+    /// None if the key's file is not here.
+    pub secret: Option<Zeroizing<String>>,
 }
 
 impl RecoveryKeyArguments {
@@ -32,7 +38,7 @@ impl RecoveryKeyArguments {
         let Some(file) = &self.recovery_key else {
             let Some(present) = present else {
                 bail!(
-                    "name a file for the key that protects the passwords in a copy: --recovery-key FILE"
+                    "name a file for the key that opens the copies if the cluster is lost: --recovery-key FILE"
                 );
             };
             return Ok(ChosenKey::unchanged(present, ""));
@@ -47,12 +53,13 @@ impl RecoveryKeyArguments {
         }
         let recipient = recipient_of(file)?;
         let advice = format!(
-            "\nMove {path} to a safe place, off the cluster and off the other site. Without it, a copy yields its files, but \
-             no users and settings."
+            "\nMove {path} to a safe place, off the cluster and off the target. Without it, a new cluster gets nothing \
+             from restic, and no users and settings from btrfs send."
         );
+        let secret = Some(read_secret(file)?);
         let summary = match present {
             Some(present) if present == recipient => {
-                return Ok(ChosenKey::unchanged(present, &advice));
+                return Ok(ChosenKey { secret, ..ChosenKey::unchanged(present, &advice) });
             }
             Some(present) if !self.replace_recovery_key => bail!(
                 "{path} has the recovery key {recipient}, but this volume's is {present}. Leave --recovery-key out to keep \
@@ -67,13 +74,17 @@ impl RecoveryKeyArguments {
             ),
             None => format!("The recovery key is {recipient}."),
         };
-        Ok(ChosenKey { recipient, explanation: summary + &advice })
+        Ok(ChosenKey { recipient, explanation: summary + &advice, secret })
     }
 }
 
 impl ChosenKey {
     fn unchanged(recipient: String, remark: &str) -> ChosenKey {
-        ChosenKey { explanation: format!("The recovery key stays {recipient}.{remark}"), recipient }
+        ChosenKey {
+            explanation: format!("The recovery key stays {recipient}.{remark}"),
+            recipient,
+            secret: None,
+        }
     }
 }
 
@@ -86,18 +97,27 @@ pub fn check_recipient(recipient: &str) -> CommandResult {
     Ok(())
 }
 
+/// The line of the file that is the key. A file that was typed or saved anew from a safe gives the same result.
+pub fn read_secret(file: &Path) -> anyhow::Result<Zeroizing<String>> {
+    let text = read_text_file(file, SizeLimit::CONFIGURATION);
+    let text = Zeroizing::new(text.map_err(|error| anyhow!("{}: {error}", file.display()))?);
+    match text.lines().map(str::trim).find(|line| line.starts_with("AGE-SECRET-KEY-1")) {
+        Some(line) => Ok(Zeroizing::new(line.to_owned())),
+        None => {
+            bail!("{} is no recovery key: no line begins with AGE-SECRET-KEY-1", file.display())
+        }
+    }
+}
+
 fn create(file: &Path) -> CommandResult {
-    age_keygen("-o", file)?;
+    Program::system("age-keygen", "age", &["-o"])?.arg(std::path::absolute(file)?).run()?;
     Ok(File::open(file)?.sync_all()?)
 }
 
 fn recipient_of(file: &Path) -> anyhow::Result<String> {
-    let recipient = age_keygen("-y", file)?.trim().to_owned();
+    let convert =
+        Program::system("age-keygen", "age", &["-y"])?.input(read_secret(file)?.as_bytes())?;
+    let recipient = convert.run()?.trim().to_owned();
     check_recipient(&recipient)?;
     Ok(recipient)
-}
-
-fn age_keygen(option: &str, file: &Path) -> anyhow::Result<String> {
-    let file = std::path::absolute(file)?.display().to_string();
-    Ok(Program::system("age-keygen", "age", &[option, &file])?.run()?)
 }

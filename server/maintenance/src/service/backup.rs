@@ -19,8 +19,6 @@ use crate::backup;
 use crate::state_directory::StateDirectory;
 use crate::volume_job::served_epoch;
 
-/// The longest wait after a failure, and before the first copy, which the other site must have accepted by then.
-const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The pause after an attempt that may have left no record.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(20);
 
@@ -53,13 +51,15 @@ impl BackupScheduler {
         let records = state.backups();
         for (id, path) in &config.volumes {
             let schedule = self.volumes.entry(id.0).or_default();
-            let Some(epoch) =
-                served_epoch(config, status, id.0).filter(|_| !status.nodes.is_empty())
+            let Some(epoch) = served_epoch(config, status, id.0)
+                .filter(|_| !status.nodes.is_empty() && is_elected(status, id.0))
             else {
                 continue;
             };
-            let is_wanted = match records.iter().find(|it| it.volume == id.0 && it.is_scheduled()) {
-                Some(record) => HostClock.wall() >= due_at(record),
+            let record =
+                records.iter().find(|record| record.volume == id.0 && record.is_scheduled());
+            let is_wanted = match record {
+                Some(record) => record.is_due(HostClock.wall()),
                 None => schedule.examined_epoch != Some(epoch),
             };
             if is_wanted && schedule.running.is_none() && HostClock.boot() >= schedule.paused_until
@@ -72,7 +72,8 @@ impl BackupScheduler {
                     .arg(config_file);
                 command.arg("--state-directory").arg(state.path());
                 let path = path.clone();
-                let work = move || copy(&path, command);
+                let is_scheduled = record.is_some();
+                let work = move || copy(&path, is_scheduled, command);
                 schedule.running =
                     Some(thread::Builder::new().name("backup".to_owned()).spawn(work)?);
             }
@@ -91,37 +92,19 @@ impl VolumeSchedule {
     }
 }
 
-/// Runs in a thread, because the volume's storage may hang.
-fn copy(volume: &Path, mut command: Command) -> CommandResult {
-    if backup::is_configured(volume) && !command.status()?.success() {
+/// Runs in a thread, because the volume's storage may hang. A schedule whose settings are gone fails, and so is reported.
+fn copy(volume: &Path, is_scheduled: bool, mut command: Command) -> CommandResult {
+    if (is_scheduled || backup::is_configured(volume)) && !command.status()?.success() {
         bail!("the backup of {} has not made a copy", volume.display());
     }
     Ok(())
 }
 
-/// On the wall clock. An interrupted copy leaves the record as it was, and so is due at once on the next owner.
-fn due_at(record: &pb::Backup) -> Duration {
-    let interval = Duration::from_secs(record.interval_seconds);
-    match record.copied_micros > 0 && record.failure.is_empty() {
-        true => Duration::from_micros(record.copied_micros).saturating_add(interval),
-        false => Duration::from_micros(record.updated_micros) + interval.min(RETRY_INTERVAL_MAX),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failed_copy_is_tried_again_long_before_the_next_interval() {
-        let mut record = pb::Backup {
-            interval_seconds: 86_400,
-            copied_micros: 1_000_000,
-            updated_micros: 5_000_000,
-            ..Default::default()
-        };
-        assert_eq!(due_at(&record).as_secs(), 86_401);
-        record.failure = "no route".to_owned();
-        assert_eq!(due_at(&record).as_secs(), 605);
-    }
+/// Several hosts serve a volume that does not move. The one with the lowest number whose service runs makes its copies.
+fn is_elected(status: &pb::StatusReply, volume: u64) -> bool {
+    let precedes = |node: &pb::Node| {
+        node.id < status.node && node.running_maintenance().is_some() && node.serves == Some(true)
+    };
+    status.moving_volumes.iter().any(|moving| moving.volume == volume)
+        || !status.nodes.iter().any(precedes)
 }

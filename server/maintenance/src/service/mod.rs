@@ -100,6 +100,7 @@ async fn report(
         scrubs: state.scrubs().into_vec(),
         scrub_schedules: scrub::schedules(config, state)?,
         backups: state.backups(),
+        is_without_service: false,
     };
     let reported = async { connect(config).await?.report_maintenance(report).await };
     reported.await.map_err(|error| anyhow!("the node does not take this host's report: {error}"))

@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::XattrFlags;
 
 /// XATTR_SIZE_MAX and XATTR_LIST_MAX of Linux.
-const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
+pub const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// The extended attributes with the ACLs, streams and other metadata of clients. The id that a volume without birth times gives
 /// an object is none of them: connected clients know the directory by it.

@@ -1,6 +1,6 @@
 //! Replaces the content of a directory by that of another one, with all metadata. No client may use the directory meanwhile.
 
-mod metadata;
+pub(crate) mod metadata;
 pub mod preflight;
 
 use std::ffi::OsStr;

@@ -26,7 +26,10 @@ use crate::local::metadata::now;
 use crate::local::open_fd::try_lock_file;
 use crate::local::volume::{FILE_MODE, VolumeState, VolumeView, last_write, open_beneath, retry};
 use crate::local::walk::for_each_name;
-use crate::name_rules::{BACKUP_DIRECTORY, DOCTOR_DIRECTORY, STREAMS_DIRECTORY};
+use crate::name_rules::{
+    BACKUP_DIRECTORY, BACKUP_TARGET_DIRECTORY, DOCTOR_DIRECTORY, RESTORATION_DIRECTORY,
+    STREAMS_DIRECTORY,
+};
 use crate::{VfsError, VfsResult};
 
 /// Attribute in which a directory of streams records the path of its file.
@@ -85,6 +88,10 @@ impl LocalVolume {
 impl VolumeState {
     /// Takes the lock for a search. `None` if another node searches, or if the last search was less than `interval` ago.
     fn begin_search(&self, interval: Duration) -> VfsResult<Option<LockedFds>> {
+        // A restoration can take days, and brings the streams before their files.
+        if open_beneath(self.root(), RESTORATION_DIRECTORY, OFlags::PATH, Mode::empty()).is_ok() {
+            return Ok(None);
+        }
         let open =
             |flags, mode| open_beneath(self.staging(), SEARCH_FILE, flags | OFlags::RDWR, mode);
         let (search, is_new) = match open(OFlags::CREATE | OFlags::EXCL, FILE_MODE) {
@@ -182,7 +189,8 @@ impl VolumeState {
         for entry in std::fs::read_dir(OsStr::from_bytes(&proc_path)).map_err(read_error)? {
             let name = entry.map_err(read_error)?.file_name();
             let is_internal = dir.as_os_str().is_empty() && self.is_internal_name(&name);
-            if is_internal || dir.join(&name) == Path::new(BACKUP_DIRECTORY) {
+            let of_backup = [BACKUP_DIRECTORY, BACKUP_TARGET_DIRECTORY].map(Path::new);
+            if is_internal || of_backup.contains(&dir.join(&name).as_path()) {
                 continue;
             }
             let flags = OFlags::PATH | OFlags::NOFOLLOW;

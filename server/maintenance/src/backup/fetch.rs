@@ -1,0 +1,66 @@
+//! Fetches one file or folder of a copy, for `holdfast restore`.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use anyhow::bail;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_vfs::VolumePath;
+use holdfast_vfs::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
+
+use super::context::BackupContext;
+use super::copies;
+use super::restore::{announce, give_to_node};
+use super::source::open_scheduled;
+use crate::local_node::MaintenanceArguments;
+
+/// Beside the entries of the image, under a name that clients cannot use at a volume's root.
+const SECOND_PASS: &str = STAGING_DIRECTORY;
+
+/// Fills the empty directory `into` like the root of the volume, but only with `path` and the large streams of its files.
+/// Without `copy`, the newest one is used. `large_streams` names those streams once the files are there.
+pub fn fetch(
+    volume: u64,
+    host: &MaintenanceArguments,
+    copy: Option<&str>,
+    path: &VolumePath,
+    is_confirmed: bool,
+    into: &Path,
+    large_streams: impl Fn() -> anyhow::Result<Vec<VolumePath>>,
+) -> CommandResult {
+    let context = BackupContext::open(host, volume)?;
+    let reader = open_scheduled(&context)?;
+    let copy = copies::select(reader.copies()?, copy)?;
+    let manifest = reader.description(&copy)?.manifest;
+    announce(&copy, &manifest, path.as_str());
+    if copy.is_damaged || manifest.lacks_any_of(path.as_str()) {
+        confirm("What the copy lacks will be missing from the restored files.", is_confirmed)?;
+    }
+    reader.fetch_paths(&copy, &[path.as_str().to_owned()], into)?;
+
+    let streams = if path.is_root() { Vec::new() } else { large_streams()? };
+    let streams: Vec<String> = streams.iter().map(|stream| stream.as_str().to_owned()).collect();
+    if !streams.is_empty() {
+        // A directory of its own has no link of the first pass, through which the second could write.
+        let second = into.join(SECOND_PASS);
+        fs::create_dir(&second)?;
+        reader.fetch_paths(&copy, &streams, &second)?;
+        if !second
+            .join(STREAMS_DIRECTORY)
+            .symlink_metadata()
+            .is_ok_and(|metadata| metadata.is_dir())
+        {
+            bail!(
+                "the copy {} lacks the large streams of these files. Choose another one",
+                copy.name
+            );
+        }
+        fs::rename(second.join(STREAMS_DIRECTORY), into.join(STREAMS_DIRECTORY))?;
+        fs::remove_dir_all(second)?;
+    }
+    if let Some(root) = manifest.root.as_ref().filter(|_| path.is_root()) {
+        root.apply_to(&File::open(into)?)?;
+    }
+    give_to_node(&context, &manifest, into)
+}
