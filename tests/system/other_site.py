@@ -36,6 +36,10 @@ class OtherSite:
     def start(self):
         settings = [f"ListenAddress=127.0.0.1:{self.port}", f"AuthorizedKeysFile={self.keys}", "StrictModes=no"]
         settings += ["PidFile=none", "UsePAM=no", "PasswordAuthentication=no"]
+        settings += [
+            "Subsystem=sftp internal-sftp",
+            f"SetEnv=PATH={Path(self.program).parent}:/usr/sbin:/usr/bin:/sbin:/bin",
+        ]
         Path("/run/sshd").mkdir(exist_ok=True)
         line = ["/usr/sbin/sshd", "-De", "-f", os.devnull, "-h", self.directory / "host"]
         with (self.directory / "sshd.log").open("w") as log:
@@ -45,6 +49,21 @@ class OtherSite:
     def stop(self):
         self.sshd.terminate()
         self.sshd.wait()
+
+    def lend(self, refusal, *options):
+        """Runs the command that a refused restoration has printed."""
+        key = refusal.split()[-1]
+        run(
+            self.program,
+            "backup",
+            "lend",
+            self.copies_directory,
+            "--key",
+            key,
+            "--authorized-keys",
+            self.keys,
+            *options,
+        )
 
     def copies(self):
         return sorted(path.name for path in self.copies_directory.glob("2*"))

@@ -3,12 +3,14 @@
 import contextlib
 import json
 import os
-import re
+import shutil
 import struct
 import subprocess
+import time
 
 import pytest
 
+from .backups import SiteBackup
 from .file_changes import create_old_file, create_tree, describe_tree, differences
 from .loop_node import NODE
 from .other_site import OtherSite
@@ -22,49 +24,11 @@ VOLUME_BYTES = 2 << 30
 ODD_PATH = "a b/$(x) 'y'"
 
 
-class Backup:
-    def __init__(self, node, site):
-        self.node, self.site = node, site
-        self.recovery_key = node.directory / "recovery.key"
-        self.state = ("--state-directory", node.directory / "state")
-        self.directory = node.volume / ".holdfast/backup"
-
-    def set_up(self, every="1h"):
-        options = ("--every", every, "--recovery-key", self.recovery_key, "--yes", *self.state)
-        key = self.node.command("backup", "set", self.site.destination, *options).split()[-1]
-        site = self.site
-        run(site.program, "backup", "accept", site.copies_directory, "--key", key, "--authorized-keys", site.keys)
-
-    def attempt(self, *options):
-        return self.node.attempt("backup", "run", *self.state, *options)
-
-    def copy(self, *options):
-        """The bytes that were sent, and the seconds."""
-        done = self.attempt(*options)
-        assert done.returncode == 0, done.stdout
-        size, unit, seconds = re.search(r"complete: ([\d.]+) (\w+) sent in ([\d.]+) s", done.stdout).groups()
-        return float(size) * {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}.get(unit, 1), float(seconds)
-
-    def snapshots(self):
-        return list(self.directory.glob("*-*"))
-
-    def request(self, line, data=b""):
-        """Uses the cluster's key as an attacker on the cluster could."""
-        options = ["-F", "none", "-i", "key", "-oUserKnownHostsFile=known_hosts", "-oIdentitiesOnly=yes"]
-        command = ["ssh", *options, self.site.destination, line]
-        return subprocess.run(command, cwd=self.directory, input=data, capture_output=True)
-
-    def restore(self, node, *options):
-        source = (self.site.destination, self.site.copies_directory)
-        settings = ("--settings", node.directory / "settings.toml", "--state-directory", node.directory / "state")
-        return node.attempt("backup", "restore", *source, *settings, "--yes", *options, env=self.site.administrator)
-
-
 @pytest.fixture
 def backup(new_loop_node, program, tmp_path_factory, request):
     with contextlib.ExitStack() as exits:
         site = OtherSite(program, tmp_path_factory.mktemp("site"), exits, getattr(request, "param", VOLUME_BYTES))
-        backup = Backup(new_loop_node("btrfs", VOLUME_BYTES).create_with_share(*SUBVOLUME), site)
+        backup = SiteBackup(new_loop_node("btrfs", VOLUME_BYTES).create_with_share(*SUBVOLUME), site)
         backup.set_up()
         yield backup
 
@@ -98,7 +62,7 @@ def test_a_new_cluster_gets_all_files_users_and_limits(new_loop_node, backup):
         assert differences(describe_tree(old.client(share)), describe_tree(new.client(share))) == []
     limits = run("btrfs", "qgroup", "show", "--raw", "-r", new.volume)
     assert str(900 << 20) in limits and str(50 << 20) in limits
-    assert not (new.volume / ".holdfast/backup/settings.json").exists()
+    assert not list(new.volume.glob(".holdfast/*/settings.json")) and not list(newest.glob("files/.holdfast/*/key"))
 
 
 def test_the_recovery_key_changes_only_on_request(backup):
@@ -238,3 +202,85 @@ def test_a_full_or_absent_target_is_reported_and_costs_no_snapshots(backup):
     node.command("backup", "stop", *backup.state)
     until("the status forgets the backup", lambda: "backup " not in node.command("status"))
     assert not backup.snapshots()
+
+
+def test_a_restoration_needs_no_logon_of_root_at_the_site(new_loop_node, backup):
+    old, site = backup.node, backup.site
+    create_tree(old.client())
+    backup.copy()
+    site.keys.write_text("".join(line for line in site.keys.read_text().splitlines(True) if "command=" in line))
+    new = new_loop_node("btrfs").create()
+    refused = backup.restore(new, "--recovery-key", backup.recovery_key)
+    assert refused.returncode == 1 and "holdfast backup lend" in refused.stdout, refused.stdout
+    site.lend(refused.stdout, "--for", "1s")
+    time.sleep(1)
+    assert "holdfast backup lend" in backup.restore(new, "--recovery-key", backup.recovery_key).stdout
+    site.lend(refused.stdout)
+    assert backup.restore(new, "--recovery-key", backup.recovery_key).returncode == 0
+    new.command("cluster", "import", new.directory / "settings.toml", "--yes")
+    assert differences(describe_tree(old.client()), describe_tree(new.client())) == []
+    assert backup.request("holdfast backup read /", b'"copies"').returncode == 1
+
+
+def test_a_linked_list_of_keys_stays_a_link(backup):
+    site = backup.site
+    shared = site.keys.rename(site.directory / "shared_keys")
+    site.keys.symlink_to(shared)
+    backup.set_up()
+    assert site.keys.is_symlink() and "backup receive" in shared.read_text()
+
+
+def test_a_changed_host_key_is_explained_and_can_be_confirmed(backup):
+    site = backup.site
+    site.stop()
+    (site.directory / "host").unlink()
+    run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", site.directory / "host")
+    site.start()
+    assert "confirm its key by `holdfast backup set`" in backup.attempt().stdout
+    backup.set_up()
+    backup.copy()
+
+
+def test_a_trimmed_mebibyte_of_a_thin_disk_costs_no_more(backup):
+    disk = backup.node.volume / "data/disk"
+    with disk.open("wb") as file:
+        file.write(os.urandom(4 << 20))
+        file.truncate(800 << 20)
+    backup.copy()
+    run("fallocate", "--punch-hole", "--offset", "3MiB", "--length", "1MiB", disk)
+    assert backup.copy()[0] < 1 << 20
+    # Kernels before 6.17 send the zeros of a hole as they send these.
+    with disk.open("ab") as file:
+        file.write(bytes(20 << 20))
+    assert backup.copy()[0] < 1 << 20
+    copied = backup.site.copies_directory / backup.site.copies()[-1] / "files/data/disk"
+    run("cmp", disk, copied)
+    assert copied.stat().st_blocks * 512 < 4 << 20
+
+
+def test_copies_are_ordered_by_arrival_and_can_be_deleted(backup):
+    site = backup.site
+    backup.copy()
+    (site.copies_directory / site.copies()[0]).rename(site.copies_directory / "2099-01-01_00.00.00")
+    (backup.node.volume / "data/new").write_bytes(os.urandom(1 << 20))
+    backup.copy()
+    first, second = backup.copies()
+    assert first["name"] == "2099-01-01_00.00.00"
+    assert second["size_bytes"] == 1 << 20 and second["added_bytes"] > 1 << 20
+    for copy in (second, first):
+        run(site.program, "backup", "delete", site.copies_directory, copy["name"], "--yes")
+    assert site.copies() == [] and not list((site.copies_directory / "parts").iterdir())
+    backup.copy()
+
+
+def test_the_node_user_cannot_choose_the_target(backup):
+    settings = backup.settings
+    assert settings.stat().st_mode & 0o077 == 0
+    os.chown(settings, 4711, 4711)
+    assert "open to other users" in backup.attempt().stdout
+    # The directory of release 0.5.0 belongs to the node's user.
+    for name in ("settings.json", "key", "known_hosts"):
+        shutil.copy(settings / name, backup.directory)
+    shutil.rmtree(settings)
+    assert "has no backup" in backup.attempt().stdout
+    assert "backup of volume 1 fails" in backup.findings()
