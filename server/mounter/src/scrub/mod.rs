@@ -66,6 +66,8 @@ pub fn scrub(
     // A primary that is catching up reads from its peer, so its own copy would not be checked.
     let was_in_sync = is_in_sync(volume)?;
     announce("checking the file system's checksums");
+    // btrfs scrubs only what it has committed, which an fsync does not do.
+    LocalHost.sync(&volume.mount_point)?;
     let counts = checksums::scrub_btrfs(&volume.mount_point)?;
     findings.damaged_blocks = Some(counts.uncorrectable);
     findings.corrected_blocks = counts.corrected;

@@ -80,8 +80,6 @@ impl Search<'_> {
         fs::create_dir_all(directory).cannot("create", directory)?;
         File::create(&marker).cannot("create", &marker)?;
         let root = File::open(mount_point).cannot("open", mount_point)?;
-        // The search shows only what has been written back.
-        rustix::fs::syncfs(&root).cannot("write back", mount_point)?;
         Ok(Search { mount_point, root, marker })
     }
 
