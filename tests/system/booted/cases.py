@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from . import (
     btrfs,
     checks,
+    disk_caches,
     failovers,
     guided_setup,
     life_cycle,
@@ -93,6 +94,7 @@ CASES = [
     Case("standby disk", "returns empty", "serving", MIRRORS, faults.DISK_IS_REPLACED.on("standby")),
     Case("standby disk", "returns older", "starting", DRBD, faults.DISK_IS_RESTORED.on("standby")),
     Case("standby disk", "is slow", "moving", DRBD, transitions.move_to_slow_disk, OUTAGE),
+    Case("standby disk", "loses its cache", "serving", DRBD, disk_caches.overwrites_outlast_the_cache_of_the_standby),
     Case("owner disk", "hangs and fails", "serving", DRBD, faults.DISK_HANGS_AND_FAILS.on("owner"), OWN_DISK),
     Case("owner disk", "hangs", "serving", DRBD, faults.DISK_HANGS.on("owner"), OWN_DISK),
     Case("owner disk", "fails", "serving", MIRRORS, faults.DISK_FAILS.on("owner")),

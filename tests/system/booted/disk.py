@@ -44,6 +44,16 @@ class Disk:
     def work(self) -> None:
         self.map_to(f"linear {self.device} 0")
 
+    def add_volatile_cache(self, flush_milliseconds: int) -> None:
+        """Writes stay in the host's memory until a flush, which takes this long. A power cut loses them.
+
+        The cache is the page cache of the device, below a loop device. It lasts until the next boot.
+        """
+        loop = self.run_on_host(f"losetup --find --show {self.device}")
+        self.hang()
+        self.run_on_host(f"blockdev --flushbufs {self.device}; blockdev --flushbufs {loop}")
+        self.map_to(f"delay {loop} 0 0 {loop} 0 0 {loop} 0 {flush_milliseconds}")
+
     def map_to(self, target: str) -> None:
         table = f"0 {self.file.stat().st_size // 512} {target}"
         self.run_on_host(f"dmsetup load {self.name} --table '{table}'; dmsetup resume {AT_ONCE} {self.name}")
@@ -69,11 +79,24 @@ class Disk:
 
     def damage(self, data: bytes) -> None:
         """Changes the first occurrence of the data, behind the back of the host."""
-        with self.file.open("r+b") as file, mmap.mmap(file.fileno(), 0) as content:
-            offset = content.find(data)
-            assert offset >= 0, f"{self.file.name} lacks the data"
-            content[offset : offset + len(data)] = bytes(len(data))
+        with self.file.open("r+b") as file:
+            file.seek(self.offset_of(data))
+            file.write(bytes(len(data)))
+
+    def find(self, data: bytes) -> int:
+        with self.file.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
+            return content.find(data)
+
+    def offset_of(self, data: bytes) -> int:
+        offset = self.find(data)
+        assert offset >= 0, f"{self.file.name} lacks the data"
+        return offset
 
     def contains(self, data: bytes) -> bool:
-        with self.file.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
-            return content.find(data) >= 0
+        return self.find(data) >= 0
+
+    def read(self, offset: int, length: int) -> bytes:
+        """What a power cut would leave now."""
+        with self.file.open("rb") as file:
+            file.seek(offset)
+            return file.read(length)
