@@ -6,7 +6,7 @@ import subprocess
 import time
 
 from ..share_clients import PASSWORD, SHARE, USER
-from ..waiting import wait_until
+from ..waiting import poll, wait_until
 from .client import connected
 from .host import Host
 from .installation import SIZE_LIMIT_MIB, VERSIONED_FILE
@@ -15,6 +15,10 @@ from .site import MOUNT_POINT
 from .trial import Trial
 
 SCRUB = "holdfast volume scrub 1"
+REPAIR_SECONDS = 90
+SPEED_UP = "drbdsetup disk-options 0 --c-max-rate=100M"
+SLOW_DOWN_AT_FIRST_MARK = """until grep -q oos:[1-9] /proc/drbd; do sleep 0.1; done
+    drbdsetup disk-options 0 --c-max-rate=1M; grep VerifyS /proc/drbd"""
 
 
 def smbclient(command: str, data: bytes = b"") -> str:
@@ -76,7 +80,12 @@ def owner_block_is_damaged(trial: Trial) -> None:
     found = trial.owner.attempt(SCRUB)
     trial.check(found.status == 1 and "DAMAGED blocks: 1" in found.output, f"the scrub misses it: {found}")
     trial.expect_report(time.monotonic(), f"volume 1 is damaged on node {trial.owner.number}")
-    output = trial.standby.run(trial.release.block("scrubs.md", "holdfast volume move"))
+    move, scrub = trial.release.block("scrubs.md", "holdfast volume move").splitlines()
+    trial.standby.run(move)
+    trial.standby.run(f"cd {MOUNT_POINT}; touch raw; chattr +C raw; head --bytes 64K /dev/urandom >raw; sync raw")
+    trial.check("not compared" in trial.standby.run(scrub), "data without checksums is compared")
+    trial.expect_report(time.monotonic(), "not compared", f"volume 1 is damaged on node {trial.owner.number}")
+    output = trial.standby.run(f"rm {MOUNT_POINT}/raw; {scrub}")
     trial.check("were repaired" in output, output)
     expect_two_good_copies(trial, trial.standby, content)
 
@@ -91,6 +100,45 @@ def volume_moves_during_scrub(trial: Trial) -> None:
     wait_until("the scrub has ended", lambda: owner.succeeds("journalctl -u scrub | grep 'has no result'"), 30)
     trial.check(not owner.succeeds("journalctl -u holdfast-mount | grep -i abandon"), "the mount was abandoned")
     trial.check(not owner.succeeds("holdfast status | grep ^scrub"), "an interrupted scrub has a result")
+
+
+def begin_comparison(trial: Trial, owner: Host, standby: Host, name: str) -> bytes:
+    """Returns a block that the standby's disk has lost, once a scrub has marked it. The comparison is then slow."""
+    content = os.urandom(1 << 12)
+    owner.write_file(f"{MOUNT_POINT}/{name}", content)
+    owner.run(f"sync --file-system {MOUNT_POINT}")
+    standby.data_disk.damage(content[:32])
+    owner.run(f"systemd-run --quiet --unit {name} {SCRUB}")
+    owner.run(f"timeout 120 sh -ec '{SLOW_DOWN_AT_FIRST_MARK}'")
+    return content
+
+
+def await_no_marks(host: Host) -> None:
+    wait_until("no block is marked", lambda: host.succeeds("grep -A1 cs:Connected /proc/drbd | grep oos:0"), 120, 3)
+
+
+def comparison_is_interrupted(trial: Trial) -> None:
+    """By the end of the scrub and of the helper, and then by a move and a restart of the old owner's resource."""
+    owner, standby = trial.owner, trial.standby
+    content = begin_comparison(trial, owner, standby, "killed")
+    owner.run(f"systemctl kill --signal=KILL killed; systemctl restart holdfast-mount; {SPEED_UP}")
+    is_repaired = poll(lambda: standby.data_disk.contains(content), REPAIR_SECONDS, 3)
+    trial.check(is_repaired, "nobody repairs what a scrub has found before it was killed")
+    if not is_repaired:
+        owner.run("drbdadm disconnect --force r0")
+    await_no_marks(owner)
+    trial.site.await_standby()
+
+    content = begin_comparison(trial, owner, standby, "moved")
+    owner.run("holdfast volume move 1")
+    trial.check(standby.data_disk.contains(content), "the move has not repaired the standby's copy")
+    owner.run(f"{SPEED_UP}; drbdadm down r0")
+    await_no_marks(owner)
+    trial.check(owner.data_disk.contains(content), "the damaged block has overwritten the good one")
+    trial.site.await_standby()
+    output = standby.attempt(SCRUB).output
+    trial.check("the copies are equal" in output, output)
+    assert not trial.failures, "the copies are damaged"
 
 
 def limit_is_changed(trial: Trial) -> None:

@@ -132,6 +132,7 @@ CASES = [
     Case("standby block", "is damaged", "scrubbing", BTRFS, btrfs.standby_block_is_damaged),
     Case("owner block", "is damaged", "scrubbing", BTRFS, btrfs.owner_block_is_damaged),
     Case("volume", "is moved", "scrubbing", BTRFS, btrfs.volume_moves_during_scrub),
+    Case("comparison", "is interrupted", "scrubbing", BTRFS, btrfs.comparison_is_interrupted),
     Case("size limit", "is changed", "serving", BTRFS, btrfs.limit_is_changed),
     Case("standby disk", "is reported", "serving", BTRFS, guided_setup.lost_disk_is_reported),
     Case("empty disks", "are set up", "starting", BTRFS, guided_setup.setup_with_slips_and_interruptions,
