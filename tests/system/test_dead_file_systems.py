@@ -1,5 +1,6 @@
-"""A real XFS or ext4 fails under a node. Clients get no answer from it, and keep their persistent handles."""
+"""A real XFS, ext4 or btrfs fails under a node. Clients get no answer from it, and keep their persistent handles."""
 
+import errno
 import fcntl
 import os
 import struct
@@ -36,6 +37,10 @@ def shut_down(volume):
     root = os.open(volume, os.O_RDONLY)
     try:
         fcntl.ioctl(root, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+    except OSError as error:
+        if error.errno != errno.ENOTTY:
+            raise
+        pytest.skip("this kernel cannot shut such a file system down")
     finally:
         os.close(root)
 
@@ -84,6 +89,7 @@ REQUESTS = {
         ("xfs", shut_down, "close"),
         ("ext4", shut_down, "read"),
         ("ext4", abort, "write"),
+        ("btrfs", shut_down, "create"),
     ],
 )
 def test_a_dead_file_system_gives_no_answer_and_costs_no_handle(node, handle, fault, name):
@@ -92,7 +98,9 @@ def test_a_dead_file_system_gives_no_answer_and_costs_no_handle(node, handle, fa
     assert_handle_returns(node, handle)
 
 
-@pytest.mark.parametrize(("file_system", "fault"), [("xfs", shut_down), ("ext4", abort), ("ext4", fail_journal)])
+@pytest.mark.parametrize(
+    ("file_system", "fault"), [("xfs", shut_down), ("ext4", abort), ("ext4", fail_journal), ("btrfs", shut_down)]
+)
 def test_a_sync_that_returns_0_on_a_dead_file_system_is_not_acknowledged(node, handle, fault):
     with node.injected("fsync,fdatasync", "retval=0", node.volume / "file"):
         handle.open.flush()
