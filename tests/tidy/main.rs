@@ -132,6 +132,7 @@ const NODE_LAYERS: &[&str] = &[
     "recycling",
     "lost_names",
     "duties",
+    "restores",
     "opens",
     "moving_volumes",
     "tasks",

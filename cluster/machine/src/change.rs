@@ -29,6 +29,8 @@ pub enum DirectoryChange {
     DeletePending { dir: FileKey },
     /// The delegation of `dir` has ended. Other nodes have learnt only those of its holder's changes that were watched.
     DelegationReturned { dir: FileKey, scope: DelegationScope },
+    /// A restore has changed the names in `dir`, and in any directories beneath it. Other changes report that to watches.
+    TreeRestored { dir: FileKey },
     /// Changes that no node can report exactly, for example because their node has failed. Anything in `parents` may
     /// have had the kinds of change in `filter`. `ancestors` are the directories above `parents`.
     Unknown { parents: BTreeSet<FileKey>, ancestors: BTreeSet<FileKey>, filter: CompletionFilter },
@@ -58,9 +60,9 @@ impl DirectoryChange {
             DirectoryChange::Unknown { parents, ancestors, .. } => {
                 parents.union(ancestors).copied().collect()
             }
-            DirectoryChange::DeletePending { .. } | DirectoryChange::DelegationReturned { .. } => {
-                Vec::new()
-            }
+            DirectoryChange::DeletePending { .. }
+            | DirectoryChange::DelegationReturned { .. }
+            | DirectoryChange::TreeRestored { .. } => Vec::new(),
         }
     }
 }

@@ -14,6 +14,7 @@ mod location;
 mod moving_volume;
 mod nodes;
 mod recorded_file;
+mod restore_step;
 mod settings;
 mod share_host;
 mod share_policy;
@@ -43,6 +44,7 @@ pub use location::{DirectoryVersion, FileLocation, LocatedDirectory, NameVersion
 pub use moving_volume::{DeviceReport, GenerationChange, ProgressMark, VolumeStep};
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
+pub use restore_step::RestoreStep;
 pub use settings::{
     ClusterTimers, ConsoleToken, Credentials, KerberosKeys, ShareEntry, UserSettings,
 };
@@ -485,6 +487,12 @@ pub enum Command {
         moves_own_opens: bool,
         /// The rename is refused if a name on the path to `to` has changed since. Set only since version 22.
         looked_up_at: Option<NameVersion>,
+    },
+    /// Begins to put restored files in place. Never waits: it is refused while a client or another step uses the location.
+    BeginRestore {
+        step: RestoreStep,
+        /// The restore is refused if a name on its path has changed since.
+        looked_up_at: NameVersion,
     },
     /// Ends staged creates and duties that have succeeded, and then decides `command`. This saves their own entries.
     AfterSteps {

@@ -8,7 +8,8 @@ use holdfast_proto::types::{
 };
 
 use crate::command::{
-    DutyId, FileLocation, IntentId, LeaseName, NodeIncarnation, OpenDurability, OpenRef, SubmitId,
+    DutyId, FileLocation, IntentId, LeaseName, NodeIncarnation, OpenDurability, OpenRef,
+    RestoreStep, SubmitId,
 };
 
 /// Approximate size of an item of a list, in bytes.
@@ -167,12 +168,15 @@ pub enum DutyKind {
     },
     /// Find out whether the directory `file` is empty. The close of an open with delete-on-close depends on that.
     CheckEmpty { file: FileKey, location: FileLocation },
+    /// Put the staged files of a restore in place: all of them, or none.
+    Restore { step: RestoreStep },
 }
 
 /// A duty and its number.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Duty {
     pub id: DutyId,
+    /// The default, which no share has, for a restore.
     pub share: ShareId,
     pub kind: DutyKind,
     /// Only for a deletion: the file moves to a recycle bin.
@@ -197,6 +201,7 @@ impl Duty {
                 vec![location]
             }
             DutyKind::Rename { from, to, .. } => vec![from, to],
+            DutyKind::Restore { step } => vec![&step.location],
         }
     }
 
@@ -211,6 +216,7 @@ impl Duty {
         match &self.kind {
             DutyKind::Delete { location, .. } => BTreeSet::from([location.listing_directory()]),
             DutyKind::CheckEmpty { .. } => BTreeSet::new(),
+            DutyKind::Restore { step } => BTreeSet::from([step.location.listing_directory()]),
             DutyKind::Rename { to, link: true, .. } => BTreeSet::from([to.listing_directory()]),
             DutyKind::Rename { from, to, .. } => {
                 BTreeSet::from([from.listing_directory(), to.listing_directory()])

@@ -111,7 +111,7 @@ impl Command {
             Cluster(command) => command.required_version(),
             Tick => FIRST,
             EndLostSessions { .. } => RELEASE_0_3,
-            RecordSyncs { .. } => RELEASE_0_6,
+            BeginRestore { .. } | RecordSyncs { .. } => RELEASE_0_6,
             AfterSteps { .. }
             | AckLeaseBreak { .. }
             | AckOplockBreak { .. }

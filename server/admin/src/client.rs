@@ -528,6 +528,18 @@ impl AdminClient {
         Ok(())
     }
 
+    /// Fails if clients have files open at or beneath a path of a volume.
+    pub async fn check_restore(&mut self, request: pb::CheckRestoreRequest) -> AdminResult<()> {
+        self.stub.check_restore(request).await?;
+        Ok(())
+    }
+
+    /// Puts the staged files of a restore in place.
+    pub async fn commit_restore(&mut self, request: pb::CommitRestoreRequest) -> AdminResult<()> {
+        self.stub.commit_restore(request).await?;
+        Ok(())
+    }
+
     /// Asks the leader to suspect a node. The request expires, so the caller must repeat it.
     pub async fn fence_node(
         &mut self,

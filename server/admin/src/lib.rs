@@ -33,6 +33,7 @@ mod peer_responder;
 pub mod policy_values;
 mod privileges;
 mod refusals;
+mod restores;
 pub mod scrub;
 mod service;
 mod sessions;
@@ -57,6 +58,7 @@ pub use names::{
     InvalidName, check_group_name, check_share_name, check_stored_user_name, check_user_name,
 };
 pub use peer_responder::AdminPeerResponder;
+pub use restores::home_directory_name;
 pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
 pub use socket::{AdminSocket, ServeError, serve};
 pub use state_view::{PreJoinState, format_timestamp};

@@ -461,6 +461,18 @@ impl Admin for AdminService {
         Ok(Response::new(pb::Done {}))
     }
 
+    async fn check_restore(&self, request: Request<pb::CheckRestoreRequest>) -> Reply<pb::Done> {
+        super::restores::check(&self.joined()?.node.cluster.state(), request.get_ref())?;
+        Ok(Response::new(pb::Done {}))
+    }
+
+    async fn commit_restore(&self, request: Request<pb::CommitRestoreRequest>) -> Reply<pb::Done> {
+        let node = &self.joined()?.node;
+        let action = AdminAction::new("restore", request.get_ref().description.clone());
+        self.audited(action, super::restores::commit(node, request.get_ref())).await?;
+        Ok(Response::new(pb::Done {}))
+    }
+
     async fn fence_node(
         &self,
         request: Request<pb::FenceNodeRequest>,

@@ -41,6 +41,11 @@ impl ChangeListener for ChangeListeners {
                     (*scope == DelegationScope::Directory).then_some(&directories),
                 );
             }
+            if let DirectoryChange::TreeRestored { dir } = change
+                && let Some(volume) = self.volumes.get(dir.volume)
+            {
+                volume.invalidate_names(None);
+            }
             for name in name_changes(change).into_iter().flatten() {
                 self.tunnel_cache.record_change(&name);
                 if let Some(volume) = self.volumes.get(name.dir.volume) {
@@ -70,6 +75,7 @@ fn name_changes(change: &DirectoryChange) -> [Option<NameChange>; 2] {
         DirectoryChange::Modified { .. }
         | DirectoryChange::DeletePending { .. }
         | DirectoryChange::DelegationReturned { .. }
+        | DirectoryChange::TreeRestored { .. }
         | DirectoryChange::Unknown { .. } => [None, None],
     }
 }

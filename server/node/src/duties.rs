@@ -1,4 +1,4 @@
-//! Finishes what the log has decided: duties (removals and renames), intents of interrupted
+//! Finishes what the log has decided: duties (removals, renames and restores), intents of interrupted
 //! CREATEs, and opens whose response never reached a client.
 //!
 //! Each step is idempotent: a node may have carried it out and died before it could record that.
@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_cluster::command::{Command, DutyId, FileLocation, IntentId, OpenRef, StagedFile};
+use holdfast_cluster::command::{
+    Command, DutyId, FileLocation, IntentId, OpenRef, RestoreStep, StagedFile,
+};
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NameHolder;
 use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey};
-use holdfast_vfs::{DirRef, EntryRef, IntentMarker, OpenAccess, RenameMode, VfsError};
+use holdfast_vfs::{DirRef, EntryRef, IntentMarker, OpenAccess, RenameMode, RestoreId, VfsError};
 use tracing::{debug, info, warn};
 
 use crate::active_work::{WorkGuard, WorkItem};
@@ -117,10 +119,12 @@ async fn run_and_record(
     result
 }
 
-/// A directory replaces a file in two calls to the storage, between which the name is missing. Every node must have the duty before
+/// Names are missing for a moment during a restore, and while a directory replaces a file. Every node must have the duty before
 /// that, so that its lookups wait for the end.
 async fn announce_missing_name(node: &Node, kind: &DutyKind) {
-    if let DutyKind::Rename { file, directory: true, replace: Some(_), .. } = kind {
+    if let DutyKind::Rename { file, directory: true, replace: Some(_), .. }
+    | DutyKind::Restore { step: RestoreStep { file, .. } } = kind
+    {
         barrier::wait_until_applied_everywhere(node, *file).await;
     }
 }
@@ -154,7 +158,10 @@ async fn record_creation_time(node: &Node, permit: &NodePermit, kind: &DutyKind)
     let (file, location) = match kind {
         DutyKind::Delete { file, location, directory: false } => (file, location),
         DutyKind::Rename { file, from, directory: false, link: false, .. } => (file, from),
-        DutyKind::Delete { .. } | DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } => return,
+        DutyKind::Delete { .. }
+        | DutyKind::Rename { .. }
+        | DutyKind::CheckEmpty { .. }
+        | DutyKind::Restore { .. } => return,
     };
     let (Ok(vfs), Ok(file_ref)) =
         (node.volume_with(file.volume, permit), locations::file_ref(location, *file))
@@ -179,6 +186,7 @@ fn is_expected_error(kind: &DutyKind, error: &VfsError) -> bool {
     match kind {
         DutyKind::Delete { .. } => matches!(error, VfsError::Replaced { .. }),
         DutyKind::CheckEmpty { .. } => error.is_gone() || *error == VfsError::DirectoryNotEmpty,
+        DutyKind::Restore { .. } => false,
         DutyKind::Rename { .. } => {
             matches!(
                 error,
@@ -204,6 +212,7 @@ fn describe(kind: &DutyKind) -> (&'static str, &str) {
     match kind {
         DutyKind::Delete { location, .. } => ("delete a file or directory", &location.path),
         DutyKind::CheckEmpty { location, .. } => ("delete a directory", &location.path),
+        DutyKind::Restore { step } => ("restore files", &step.location.path),
         DutyKind::Rename { from, link: true, .. } => ("link a file", &from.path),
         DutyKind::Rename { from, .. } => ("rename a file or directory", &from.path),
     }
@@ -286,6 +295,10 @@ pub async fn change_names(
             } else {
                 Err(VfsError::DirectoryNotEmpty)
             }
+        }
+        DutyKind::Restore { step } => {
+            let vfs = node.volume_with(step.file.volume, permit)?;
+            vfs.commit_restore(node.issuer(), RestoreId(step.id)).await.map(|()| Vec::new())
         }
         DutyKind::Rename { file, from, to, replace, directory, hidden_location, link } => {
             let vfs = node.volume_with(file.volume, permit)?;
@@ -432,7 +445,7 @@ async fn open_file_losing_name(node: &Node, volume: &Volume, kind: &DutyKind) ->
             let target = vfs.lookup(node.issuer(), &dir, to.name()).await.ok()??;
             (target.stat.key == *file).then_some(*file)
         }
-        DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } => None,
+        DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } | DutyKind::Restore { .. } => None,
     }
 }
 

@@ -32,6 +32,7 @@ pub mod ports;
 pub mod recycle_bin;
 mod recycling;
 pub mod request;
+pub mod restores;
 pub mod server_identity;
 pub mod service;
 pub mod session;

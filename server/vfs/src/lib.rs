@@ -52,6 +52,7 @@ mod path;
 mod quota;
 mod range_clone;
 mod reparse;
+mod restore;
 mod search;
 mod snapshot_pattern;
 mod snapshot_provider;
@@ -85,6 +86,7 @@ pub use path::{DirRef, FileRef, MAX_DEPTH, VolumePath};
 pub use quota::{DirectoryQuota, QuotaError};
 pub use range_clone::RangeCloneId;
 pub use reparse::symlink_reparse_point;
+pub use restore::{RestoreId, StagedRestore};
 pub use search::name_matches;
 pub use snapshot_pattern::{SnapshotPattern, SnapshotPatternError};
 pub use snapshot_provider::{
@@ -559,6 +561,17 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// Takes the lock that excludes other nodes while a node changes a file or directory in several steps. Only storage
     /// tests call this. Fails with [`VfsError::Locked`] if another process holds the lock.
     async fn lock(&self, issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock>;
+
+    /// Looks up the destination of a restore whose files root has staged.
+    async fn staged_restore(&self, _issuer: IoIssuer, _id: RestoreId) -> VfsResult<StagedRestore> {
+        Err(VfsError::NotSupported)
+    }
+
+    /// Puts the staged files of a restore in place, and makes that stable. Idempotent. After [`VfsError::Unavailable`] the
+    /// restore may be half done, and the call must be repeated. Any other error leaves the files as they were.
+    async fn commit_restore(&self, _issuer: IoIssuer, _id: RestoreId) -> VfsResult<()> {
+        Err(VfsError::NotSupported)
+    }
 
     /// What creates and deletes snapshots of the volume. Must not block.
     fn snapshot_provider(&self) -> Result<Arc<dyn SnapshotProvider>, SnapshotError> {

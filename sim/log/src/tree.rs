@@ -103,6 +103,17 @@ impl NameTree {
         self.resolve(&location.parent_location()) == Some(location.parent)
     }
 
+    /// Empties a directory, so that the link counts of its files fall.
+    fn remove_beneath(&mut self, top: Option<FileKey>) {
+        let mut emptied = Vec::from_iter(top.filter(|top| self.is_directory(*top)));
+        while let Some(dir) = emptied.pop() {
+            let removed = self.names.extract_if(.., |(parent, _), _| *parent == dir);
+            emptied.extend(
+                removed.map(|(_, file)| file).filter(|file| self.directories.contains(file)),
+            );
+        }
+    }
+
     /// False if the storage refuses the step.
     pub fn perform(&mut self, duty: &DutyKind) -> bool {
         match duty {
@@ -115,6 +126,17 @@ impl NameTree {
                     return false;
                 }
                 self.names.remove(&name_of(location));
+            }
+            DutyKind::Restore { step } => {
+                if self.resolve(&step.location) != step.replace
+                    || !self.has_directory_of(&step.location)
+                {
+                    return false;
+                }
+                if step.replace != Some(step.file) {
+                    self.names.insert(name_of(&step.location), step.file);
+                }
+                self.remove_beneath(step.replace);
             }
             DutyKind::Rename { file, from, to, replace, hidden_location, link, .. } => {
                 let is_as_decided = self.file_at(from) == Some(*file)

@@ -113,7 +113,7 @@ impl StateDiff {
                 let name = |location: &FileLocation| (location.parent, location.name().to_owned());
                 RecordedStorageOp::Rename { file: *file, from: name(from), to: name(to) }
             }
-            DutyKind::CheckEmpty { .. } => return None,
+            DutyKind::CheckEmpty { .. } | DutyKind::Restore { .. } => return None,
         };
         Some(SimEvent::DutyEnded { step, done })
     }

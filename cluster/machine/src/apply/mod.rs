@@ -151,6 +151,9 @@ impl<'a> StateTransition<'a> {
         number: Option<WaitNumber>,
         command: &Command,
     ) -> Option<CommandDecision> {
+        if let Command::BeginRestore { .. } = command {
+            return None;
+        }
         if let Some(wait_target) = self.check_guards(command, number) {
             let check = self.check_may_wait(submit_id, command);
             return Some(
@@ -236,6 +239,7 @@ impl<'a> StateTransition<'a> {
                 self.withdraw_lock(*open, ranges, *sequence)
             }
             Command::CancelWait { wait } => self.cancel_wait(*wait),
+            Command::BeginRestore { step, .. } => self.begin_restore(command, step),
             Command::EndDuty { duty, done } => self.end_duty(*duty, *done),
             Command::Delegate { dir, location } => self.delegate(*dir, location),
             Command::RecordFiles { files, returned_directory } => {

@@ -80,6 +80,7 @@ impl Command {
             | Command::Lock { .. }
             | Command::SetDeletePending { .. }
             | Command::BeginRename { .. }
+            | Command::BeginRestore { .. }
             | Command::ReservePath { .. }
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }

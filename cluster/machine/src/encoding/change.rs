@@ -20,6 +20,7 @@ choice!(DirectoryChange => pb::DirectoryChange, pb::directory_change::Kind {
     Modified(pb::directory_change::Modified) { location: msg, filter: bare },
     DeletePending(pb::directory_change::DeletePending) { dir: msg },
     DelegationReturned(pb::directory_change::DelegationReturned) { dir: msg, scope: bare },
+    TreeRestored(pb::directory_change::TreeRestored) { dir: msg },
     Unknown(pb::directory_change::Unknown) { parents: many, ancestors: many, filter: bare },
 });
 

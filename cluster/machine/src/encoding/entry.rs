@@ -18,6 +18,10 @@ record!(LocatedDirectory => pb::LocatedDirectory { dir: msg, location: msg });
 record!(StagedFile => pb::StagedFile { file: msg, name: bare });
 record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, reason: bare });
 
+record!(crate::command::RestoreStep => pb::RestoreStep {
+    id: bare, file: msg, location: msg, replace: opt, directory: bare
+});
+
 choice!(Command => pb::Command, pb::command::Kind {
     Tick(pb::Tick) {},
     LogOn(pb::LogOn) {
@@ -61,6 +65,7 @@ choice!(Command => pb::Command, pb::command::Kind {
         open: msg, to: msg, replace: opt, replace_if_exists: bare, hidden_location: opt,
         link: bare, moves_own_opens: bare, looked_up_at: opt
     },
+    BeginRestore(pb::BeginRestore) { step: msg, looked_up_at: msg },
     EndDuty(pb::EndDuty) { duty: bare, done: bare },
     Delegate(pb::Delegate) { dir: msg, location: msg },
     RecordFiles(pb::RecordFiles) { files: many, returned_directory: opt },

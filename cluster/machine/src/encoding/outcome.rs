@@ -30,6 +30,7 @@ choice!(DutyKind => pb::DutyKind, pb::duty_kind::Kind {
         link: bare
     },
     CheckEmpty(pb::duty_kind::CheckEmpty) { file: msg, location: msg },
+    Restore(pb::duty_kind::Restore) { step: msg },
 });
 
 impl ProtobufCodec for (String, String) {

@@ -44,6 +44,8 @@ impl StateTransition<'_> {
             DutyKind::Delete { location, .. } | DutyKind::CheckEmpty { location, .. } => {
                 self.end_name_waits(location, NameTarget::Unspecified)
             }
+            // No log with these waits has a restore.
+            DutyKind::Restore { .. } => {}
             DutyKind::Rename { file, from, to, link, .. } => {
                 if !done || *link {
                     self.end_name_waits(from, NameTarget::Unspecified);

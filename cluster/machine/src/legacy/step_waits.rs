@@ -167,6 +167,7 @@ impl<'s> StepWaits<'s> {
                 DutyKind::Delete { file, .. } => {
                     (WaitTarget::File(file), LegacyRule::DeletionBeneathRefusesRename)
                 }
+                DutyKind::Restore { .. } => return None,
                 DutyKind::Rename { file, .. } | DutyKind::CheckEmpty { file, .. } => {
                     (WaitTarget::File(file), LegacyRule::StepBeneathRefusesRename)
                 }

@@ -172,6 +172,12 @@ impl ClusterState {
                     .or_else(beneath_source)
                     .or_else(|| self.delegation_receiving_foreign_opens(submitter, file, to))
             }
+            // The submitter's own delegations count, too: the log does not know their opens.
+            Command::BeginRestore { step, .. } => conflict_at(&step.location, step.replace)
+                .or_else(|| self.delegated_trees_above(&step.location).next())
+                .or_else(|| {
+                    Some(step.files().flat_map(|top| self.delegations_within(top)).next()?.0)
+                }),
             Command::WatchTree { open } => {
                 self.legacy_delegations_in_watch(open.open).find(conflicts)
             }
@@ -205,6 +211,7 @@ impl ClusterState {
         let (_, delegation) = self.delegations().find(|(dir, _)| *dir == blocking)?;
         let top = match command {
             Command::BeginRename { open, .. } => self.file_of_open(open.open)?,
+            Command::BeginRestore { step, .. } => step.replace?,
             Command::Cluster(
                 ClusterCommand::RemoveShare { .. } | ClusterCommand::ChangeSettings { .. },
             ) => delegation.location.volume_root().dir,

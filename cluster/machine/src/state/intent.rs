@@ -102,13 +102,15 @@ impl DutyRecord {
             DutyKind::Delete { file, .. }
             | DutyKind::Rename { file, .. }
             | DutyKind::CheckEmpty { file, .. } => *file,
+            DutyKind::Restore { step } => step.file,
         }
     }
 
-    /// The open file that loses its name to a rename, if any. The duty concerns this file, too.
+    /// The open file that loses its name to a rename, or the file that a restore displaces. The duty concerns this file, too.
     pub fn replaced_open_file(&self) -> Option<FileKey> {
         match &self.duty.kind {
             DutyKind::Rename { replace, hidden_location: Some(_), .. } => *replace,
+            DutyKind::Restore { step } => step.displaced_file(),
             DutyKind::Rename { .. } | DutyKind::Delete { .. } | DutyKind::CheckEmpty { .. } => None,
         }
     }

@@ -88,6 +88,9 @@ impl<'c> PathLookup<'c> {
                 (terms.looked_up_at, location, *target)
             }
             Command::BeginRename { looked_up_at, to, replace, .. } => (*looked_up_at, to, *replace),
+            Command::BeginRestore { step, looked_up_at } => {
+                (Some(*looked_up_at), &step.location, step.replace)
+            }
             _ => return None,
         };
         PathLookup::new(version, location, target)

@@ -83,12 +83,15 @@ impl ClusterState {
             || self.indexes.disconnected_opens.iter().next().is_some()
     }
 
-    /// True if the rename of a directory out of, into or within the tree runs or waits. A rename recalls delegations only when
-    /// it is submitted.
+    /// True if the rename of a directory out of, into or within the tree runs or waits, or a restore runs there. Both
+    /// recall delegations only when they are submitted.
     fn has_directory_rename_in(&self, top: FileKey) -> bool {
         let is_running = |item| match item {
             SubtreeItem::Duty(id) => self.duty(id).is_some_and(|record| {
-                matches!(record.duty.kind, DutyKind::Rename { directory: true, .. })
+                matches!(
+                    record.duty.kind,
+                    DutyKind::Rename { directory: true, .. } | DutyKind::Restore { .. }
+                )
             }),
             SubtreeItem::Open(_) | SubtreeItem::Intent(_) => false,
         };

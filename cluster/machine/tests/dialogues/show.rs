@@ -65,6 +65,10 @@ fn duty(duty: &Duty) -> String {
         DutyKind::Delete { file: key, location, .. } => {
             format!("delete {} {}", file(*key), location.path)
         }
+        DutyKind::Restore { step } => {
+            let over = step.replace.map_or(String::new(), |key| format!(" over {}", file(key)));
+            format!("restore {} {}{over}", file(step.file), step.location.path)
+        }
         DutyKind::CheckEmpty { file: key, location } => {
             format!("check {} {}", file(*key), location.path)
         }
@@ -213,6 +217,7 @@ pub fn change(change: &DirectoryChange) -> String {
             format!("{} changed: {filter:?}", location.path)
         }
         DirectoryChange::DelegationReturned { dir, .. } => format!("f{} is returned", { dir.file }),
+        DirectoryChange::TreeRestored { dir } => format!("f{} is restored", { dir.file }),
         DirectoryChange::DeletePending { dir } => format!("f{} is to go", { dir.file }),
         DirectoryChange::Unknown { parents, ancestors, filter } => {
             let files = |files: &BTreeSet<FileKey>| {

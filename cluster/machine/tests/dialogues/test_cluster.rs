@@ -209,6 +209,7 @@ impl TestCluster {
                 self.cluster_command(words)
             }
             "logon" => self.log_on_command(words),
+            "restore" => self.restore_command(words),
             "endsession" => self.end_session_command(words),
             "storage" => self.storage_command(words),
             "share" => {
@@ -222,6 +223,25 @@ impl TestCluster {
             _ => self.open_command(words),
         };
         (self.submit(incarnation, words), command)
+    }
+
+    fn restore_command(&self, words: &CommandLine) -> (NodeIncarnation, Command) {
+        let step = RestoreStep {
+            id: 1,
+            file: Self::file_word(words),
+            location: words::location(words.text("path").unwrap_or_default()),
+            replace: words.number("replace").map(words::file),
+            directory: words.has("directory"),
+        };
+        let current = self.state.name_version();
+        let looked_up_at = NameVersion {
+            replicated: words.number("looked").unwrap_or(current.replicated),
+            ..current
+        };
+        (
+            self.incarnation_of(words.number("by").unwrap_or(1)),
+            Command::BeginRestore { step, looked_up_at },
+        )
     }
 
     fn end_session_command(&self, words: &CommandLine) -> (NodeIncarnation, Command) {

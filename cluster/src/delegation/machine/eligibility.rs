@@ -50,7 +50,9 @@ impl DelegatedMachine {
                 let open = self.delegated.open(open.open).ok_or(LogReason::StateInLog)?;
                 require!(self.may_delete_on(open.share), Deletion);
             }
-            Command::EndSession { .. } | Command::ReservePath { .. } => {
+            Command::EndSession { .. }
+            | Command::ReservePath { .. }
+            | Command::BeginRestore { .. } => {
                 return Err(LogReason::CommandKind);
             }
             Command::ReconnectOpen { .. } => return Err(LogReason::Failover),

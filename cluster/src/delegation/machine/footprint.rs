@@ -89,6 +89,7 @@ struct FootprintBuilder<'s> {
 
 impl FootprintBuilder<'_> {
     /// Has no wildcard arm, so that each new kind of command must state its footprint.
+    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn add_command(&mut self, command: &Command) {
         match command {
             Command::OpenFile { terms, file, location, directory } => {
@@ -110,6 +111,7 @@ impl FootprintBuilder<'_> {
                 self.add_open(open.open);
                 self.add_location(to, *replace);
             }
+            Command::BeginRestore { step, .. } => self.add_location(&step.location, step.replace),
             Command::SetDeletePending { open, .. } => {
                 self.add_open(open.open);
                 self.footprint.guarded_directory = self.footprint.names.last().and_then(|name| name.directory);

@@ -72,6 +72,7 @@ fn of_file(change: &DirectoryChange) -> Vec<NotifyEvent<'_>> {
         // Not about a single name.
         DirectoryChange::DeletePending { .. }
         | DirectoryChange::DelegationReturned { .. }
+        | DirectoryChange::TreeRestored { .. }
         | DirectoryChange::Unknown { .. } => Vec::new(),
     }
 }
@@ -110,6 +111,7 @@ fn of_stream(change: &DirectoryChange) -> Vec<NotifyEvent<'_>> {
         }
         DirectoryChange::DeletePending { .. }
         | DirectoryChange::DelegationReturned { .. }
+        | DirectoryChange::TreeRestored { .. }
         | DirectoryChange::Unknown { .. } => Vec::new(),
     }
 }

@@ -163,6 +163,7 @@ impl HostChangeMonitor {
                 }
                 DirectoryChange::Unknown { .. }
                 | DirectoryChange::DeletePending { .. }
+                | DirectoryChange::TreeRestored { .. }
                 | DirectoryChange::DelegationReturned { .. } => {}
             }
         }

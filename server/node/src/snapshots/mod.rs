@@ -63,6 +63,8 @@ pub async fn create(
     origin: SnapshotOrigin,
     access: SnapshotAccess,
 ) -> Result<SnapshotId, SnapshotFailure> {
+    // After a failover, a share can be half restored until this node has finished that.
+    node.cluster.wait_for_state(|state| state.restores_on(volume).next().is_none()).await;
     let mut attempts = 1;
     loop {
         let id = SnapshotId { volume, time: now(node) };

@@ -53,6 +53,7 @@ const OPTIONAL_KINDS: &[(usize, DrawFn)] = &[
     (1, opens::cancel),
     (3, creates::replay),
     (2, creates::reserve_path),
+    (2, storage_steps::restore),
     (4, creates::reconnect),
     (3, creates::take_over),
     (2, nodes::end_session),

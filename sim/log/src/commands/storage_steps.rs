@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::command::{Command, IntentId};
+use holdfast_cluster::command::{Command, IntentId, RestoreStep};
 use holdfast_cluster::state::{Intent, NameHolder};
 use holdfast_proto::types::CreateAction;
 
 use super::CommandSource;
 use crate::random::RandomChoice;
-use crate::since;
+use crate::{since, tree};
 
 const FAILURE_PERCENT: u8 = 8;
 
@@ -40,6 +40,20 @@ pub fn end(source: &mut CommandSource<'_>) -> Option<Command> {
     };
     source.performed_steps.insert(step, command.clone());
     Some(command)
+}
+
+/// Restores a file, a directory, or the content of a directory, which may be the root of its volume.
+pub fn restore(source: &mut CommandSource<'_>) -> Option<Command> {
+    let volume = source.volume();
+    let directory = source.percent(60);
+    let is_root = directory && source.percent(15);
+    let location = if is_root { tree::root(volume).1 } else { source.location(volume, directory) };
+    let replace = source.tree.file_at(&location);
+    let staying = replace.filter(|_| is_root || directory && source.percent(40));
+    let file = staying.unwrap_or_else(|| source.tree.new_file(volume, directory));
+    let step = RestoreStep { id: 1, file, location, replace, directory };
+    let looked_up_at = source.view.name_version();
+    source.may_use(since::RESTORES).then_some(Command::BeginRestore { step, looked_up_at })
 }
 
 fn perform_create(source: &mut CommandSource<'_>, id: IntentId, intent: &Intent) -> Command {

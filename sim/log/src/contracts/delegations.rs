@@ -127,6 +127,11 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
                     || moves_in_tree
             })
         }
+        Command::BeginRestore { step, .. } => {
+            is_hidden(&step.location, step.replace)
+                || trees_above(state, &step.location).next().is_some()
+                || step.files().flat_map(within).next().is_some()
+        }
         Command::ReservePath { location, .. } => is_hidden(location, None),
         Command::WatchTree { .. } if step.has_version(since::FORWARDED_CHANGES) => false,
         Command::WatchTree { open } => state.file_of_open(open.open).is_some_and(|dir| {
@@ -186,7 +191,9 @@ fn is_unavailable(
         let mut movers =
             opens_of(state, dir).filter(|open| open.access.contains(AccessMask::DELETE));
         movers.any(|open| own_opens_count || server_of(open) != Some(node))
-            || state.duties().any(|record| record.file() == dir)
+            || state
+                .duties()
+                .any(|record| record.file() == dir || record.replaced_open_file() == Some(dir))
     };
     let is_by_directory = step.has_version(since::DELEGATION_BY_DIRECTORY);
     let is_in_the_way = |(other, delegation): (FileKey, &Delegation)| {
@@ -221,6 +228,7 @@ fn is_unavailable(
 fn moves_directory(state: &ClusterState, top: FileKey) -> bool {
     let running = state.duties().filter_map(|record| match &record.duty.kind {
         DutyKind::Rename { from, to, directory: true, .. } => Some([from, to]),
+        DutyKind::Restore { step } => Some([&step.location; 2]),
         _ => None,
     });
     let waiting = state.waits().filter_map(|(_, wait)| {

@@ -23,8 +23,8 @@ struct StepScope<'a> {
     files: Vec<FileKey>,
     /// The directory that gets a name.
     extended_directory: Option<FileKey>,
-    /// The file that is moved, deleted or checked, with everything beneath it.
-    top: Option<FileKey>,
+    /// The files that are moved, deleted, checked or restored, with everything beneath them.
+    tops: Vec<FileKey>,
 }
 
 fn base_file(location: &FileLocation, file: Option<FileKey>) -> Option<FileKey> {
@@ -38,22 +38,21 @@ fn steps_of(state: &ClusterState) -> Vec<StepScope<'_>> {
         names: vec![&intent.location],
         files: Vec::from_iter(base_file(&intent.location, intent.target)),
         extended_directory: directory_of(&intent.location).filter(|_| intent.target.is_none()),
-        top: None,
+        tops: Vec::new(),
     });
     let duties = state.duties().map(|record| {
         let names = record.locations();
         let (extended_directory, replaced) = match &record.duty.kind {
             DutyKind::Rename { to, replace, .. } => (directory_of(to), base_file(to, *replace)),
+            DutyKind::Restore { step } => (directory_of(&step.location), step.replace),
             DutyKind::Delete { .. } | DutyKind::CheckEmpty { .. } => (None, None),
         };
         let files = base_file(names[0], Some(record.file())).into_iter().chain(replaced).collect();
-        StepScope {
-            id: NameHolder::Duty(record.duty.id),
-            names,
-            files,
-            extended_directory,
-            top: Some(record.file()),
-        }
+        let tops = match &record.duty.kind {
+            DutyKind::Restore { step } => step.files().collect(),
+            _ => vec![record.file()],
+        };
+        StepScope { id: NameHolder::Duty(record.duty.id), names, files, extended_directory, tops }
     });
     intents.chain(duties).collect()
 }
@@ -65,7 +64,7 @@ impl StepScope<'_> {
 
     fn concerns_path(&self, location: &FileLocation) -> bool {
         self.names.iter().any(|name| is_same_name(name, location))
-            || self.top.is_some_and(|top| lies_beneath(location, top))
+            || self.tops.iter().any(|top| lies_beneath(location, *top))
     }
 
     fn conflicts_with(&self, other: &StepScope<'_>) -> bool {

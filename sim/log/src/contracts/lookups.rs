@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use holdfast_cluster::command::{Command, FileLocation, NameVersion};
+use holdfast_cluster::command::{Command, FileLocation, NameVersion, RestoreStep};
 use holdfast_cluster::outcome::{DutyKind, Outcome};
 use holdfast_cluster::state::{NameKey, WaitTarget};
 use holdfast_proto::types::FileKey;
 
-use super::LogTransition;
+use super::{LogTransition, restores};
 use crate::since;
 use crate::tree::{NameTree, directories_above};
 
@@ -25,6 +25,9 @@ pub fn lookup_of(
         }
         Command::BeginRename { to, replace, looked_up_at, .. } => {
             Some((to, *replace, *looked_up_at))
+        }
+        Command::BeginRestore { step, looked_up_at } => {
+            Some((&step.location, step.replace, Some(*looked_up_at)))
         }
         _ => None,
     }
@@ -85,10 +88,13 @@ impl NameChanges {
                 Some(DutyKind::Rename { file, replace, link, .. }) => {
                     changed.extend(replace.iter().chain((!link).then_some(file)))
                 }
-                Some(DutyKind::CheckEmpty { .. }) | None => {}
+                Some(DutyKind::CheckEmpty { .. } | DutyKind::Restore { .. }) | None => {}
             }
         }
-        let earlier = before.name_version().replicated;
+        // A restore counts also if it has failed, and adds one change for its whole volume.
+        let restore = restores::ended_by(step).map(|(restore, _)| restore);
+        changed.extend(restore.into_iter().flat_map(RestoreStep::files));
+        let earlier = before.name_version().replicated + u64::from(restore.is_some());
         let added = added_name(step).filter(|_| step.has_version(since::GUARDS));
         ensure!(version.replicated == earlier + changed.len() as u64 + u64::from(added.is_some()));
         self.files.extend(changed.into_iter().map(|file| (file, version.replicated)));
@@ -111,6 +117,7 @@ fn added_name<'a>(step: &LogTransition<'a>) -> Option<&'a FileLocation> {
         Command::EndDuty { duty, .. } => {
             match &step.before.duty(duty).filter(|_| step.after.duty(duty).is_none())?.duty.kind {
                 DutyKind::Rename { to, .. } => Some(to),
+                DutyKind::Restore { step } => Some(&step.location),
                 DutyKind::Delete { .. } | DutyKind::CheckEmpty { .. } => None,
             }
         }

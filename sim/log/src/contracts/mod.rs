@@ -18,6 +18,7 @@ mod open_requests;
 mod promises;
 mod queries;
 mod reclaims;
+mod restores;
 mod sessions;
 mod settings;
 mod snapshots;
@@ -138,6 +139,7 @@ impl ContractChecker {
         nodes::check(step)?;
         open_requests::check(step)?;
         reclaims::check(step)?;
+        restores::check(step)?;
         sessions::check(step)?;
         settings::check(step)?;
         snapshots::check(step)?;
@@ -156,6 +158,7 @@ impl ContractChecker {
         open_requests::add_obstacles(step, &mut obstacles);
         breaks::add_obstacles(step, &mut obstacles);
         reclaims::add_obstacles(step, &mut obstacles);
+        restores::add_obstacles(step, is_outdated, &mut obstacles);
         sessions::add_obstacles(step, &mut obstacles);
         settings::add_obstacles(step, &mut obstacles);
         snapshots::add_obstacles(step, &mut obstacles);

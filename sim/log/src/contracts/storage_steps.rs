@@ -165,6 +165,11 @@ fn check_duty_end(step: &LogTransition<'_>, record: &DutyRecord, done: bool) -> 
             );
             return Ok(());
         }
+        DutyKind::Restore { step: restore } => {
+            let listing = cached_listings(after, restore.location.listing_directory());
+            ensure!(!step.is_isolated() || listing.is_empty(), "{listing:?} outlast a restore");
+            return Ok(());
+        }
         DutyKind::Delete { location, directory, .. } => {
             (DirectoryChange::Removed { location: location.clone(), directory }, vec![location])
         }

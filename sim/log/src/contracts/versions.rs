@@ -57,6 +57,7 @@ pub fn required_by(command: &Command) -> u32 {
         BreakDirectoryLeases { .. } => since::HOST_ACCESS,
         EndLostSessions { .. } | BeginTakeover { .. } | EndTakeover { .. } => since::TAKEOVERS,
         RecordSyncs { .. } => since::SYNCS_AFTER_A_PROCESS,
+        BeginRestore { .. } => since::RESTORES,
         BreakHandles { .. } => since::SECURITY_BREAKS,
         _ => FIRST,
     }

@@ -62,7 +62,7 @@ impl StateTransition<'_> {
             DutyKind::Rename { from, to, replace, directory, .. } => {
                 DirectoryChange::Renamed { from, to, directory, replaced: replace.is_some() }
             }
-            DutyKind::CheckEmpty { .. } => return,
+            DutyKind::CheckEmpty { .. } | DutyKind::Restore { .. } => return,
         });
     }
 

@@ -63,6 +63,7 @@ impl StateTransition<'_> {
                     self.on_name_lost(replaced, None);
                 }
             }
+            DutyKind::Restore { step } => self.end_restore(&step, done),
             DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } => {}
         }
         Ok(Outcome::Done)
@@ -70,7 +71,7 @@ impl StateTransition<'_> {
 
     /// Records that `file` has lost a name, and refuses waiting requests whose path is out of date: opens of the file, and
     /// renames to a location beneath `moved`. Other requests concern opens, and are decided again.
-    fn on_name_lost(&mut self, file: FileKey, moved: Option<FileKey>) {
+    pub(super) fn on_name_lost(&mut self, file: FileKey, moved: Option<FileKey>) {
         self.state.record_name_change(file);
         let waiters = self.state.file(file).map(|state| OrdSet::clone(&state.waiters));
         let stale = waiters.unwrap_or_default().into_iter().filter(|number| {

@@ -9,5 +9,6 @@ pub mod end_duty;
 pub mod name_reservations;
 pub mod report_changes;
 pub mod reserve_path;
+pub mod restore;
 pub mod set_delete_pending;
 pub mod streams;

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use crate::apply::{CommandDecision, StateTransition};
 use crate::command::{Command, SubmitId};
-use crate::outcome::Outcome;
+use crate::outcome::{CommandRefusal, Outcome};
 use crate::sometimes;
 use crate::state::{PathLookup, WaitNumber, WaitTarget};
 
@@ -17,6 +17,15 @@ impl StateTransition<'_> {
         submit_id: SubmitId,
         command: &Command,
     ) -> CommandDecision {
+        // The root of a volume has no name whose guard would keep the reservation out of its restore.
+        if let Command::ReservePath { location, .. } = command
+            && self
+                .state
+                .restores_on(location.parent.volume)
+                .any(|step| step.location.path.is_empty())
+        {
+            return CommandRefusal::FileNotAvailable.into();
+        }
         match self.check_may_wait(submit_id, command) {
             Ok(()) => {
                 CommandDecision::Wait(WaitTarget::Lookup(self.state.guards_of_command(command)))

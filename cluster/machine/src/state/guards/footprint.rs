@@ -4,7 +4,7 @@ use holdfast_proto::types::FileKey;
 
 use super::GuardMode::{Exclusive, Shared};
 use super::{Guard, GuardAccess, GuardMode, NameDigest};
-use crate::command::{Command, FileLocation, OpenTerms};
+use crate::command::{Command, FileLocation, OpenTerms, RestoreStep};
 use crate::outcome::DutyKind;
 use crate::state::{ClusterState, GuidUse, Intent, Open, is_stat_only};
 
@@ -40,6 +40,15 @@ impl Footprint {
     fn add_old_name(&mut self, location: &FileLocation, file: FileKey, is_directory: bool) {
         self.add_name(location, Some(file), Exclusive);
         if is_directory {
+            self.add(Guard::Tree(file), Exclusive);
+        }
+    }
+
+    /// Paths lead through the old files or through the new ones while a restore runs.
+    fn add_restore(&mut self, step: &RestoreStep) {
+        self.add_new_name(&step.location, None);
+        for file in step.files() {
+            self.add(Guard::File(file), Exclusive);
             self.add(Guard::Tree(file), Exclusive);
         }
     }
@@ -91,6 +100,7 @@ pub(crate) fn guards_of_duty(kind: &DutyKind) -> Vec<GuardAccess> {
             footprint.add_old_name(location, *file, *directory)
         }
         DutyKind::CheckEmpty { file, location } => footprint.add_old_name(location, *file, true),
+        DutyKind::Restore { step } => footprint.add_restore(step),
         DutyKind::Rename { file, from, to, replace, directory, .. } => {
             footprint.add_old_name(from, *file, *directory);
             footprint.add_new_name(to, *replace);
@@ -148,6 +158,7 @@ impl ClusterState {
                     footprint.add_new_name(to, *replace);
                 }
             }
+            Command::BeginRestore { step, .. } => footprint.add_restore(step),
             Command::ReservePath { location, .. } => return guards_of_path(location),
             // The new node of the open has to find the file at its path.
             Command::ReconnectOpen { .. } => {

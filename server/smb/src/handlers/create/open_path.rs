@@ -11,7 +11,7 @@ use holdfast_node::caching::barrier;
 use holdfast_node::request::{CompoundOpenUse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::DiskTree;
 use holdfast_node::session::security_descriptor;
-use holdfast_node::{duties, locations};
+use holdfast_node::{duties, locations, restores};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{
@@ -27,6 +27,17 @@ use super::rights::{self, EffectiveRights};
 use super::{create_or_overwrite, replay, staged_create, stream, symlink};
 use crate::handlers::lookup_attempts::{LookupAttempts, RetryCause};
 use crate::handlers::{lingering_sessions, name_policy};
+
+/// The refusals that can follow from a lookup alone, without the log.
+const LOOKUP_STATUSES: [NtStatus; 7] = [
+    NtStatus::OBJECT_NAME_NOT_FOUND,
+    NtStatus::OBJECT_PATH_NOT_FOUND,
+    NtStatus::OBJECT_NAME_COLLISION,
+    NtStatus::ACCESS_DENIED,
+    NtStatus::NOT_A_DIRECTORY,
+    NtStatus::FILE_IS_A_DIRECTORY,
+    NtStatus::STOPPED_ON_SYMLINK,
+];
 
 /// Result of one attempt.
 pub(super) enum CreateAttempt {
@@ -50,6 +61,14 @@ pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
         plan.terms.looked_up_at = attempts.begin(path).await?;
         let result = attempt(ctx, plan).await;
         attempts.release();
+        if let (Err(RequestFailure::Status { status, .. }), Some(version)) =
+            (&result, plan.terms.looked_up_at)
+            && LOOKUP_STATUSES.contains(status)
+            && Box::pin(restores::may_have_overlapped(ctx, version)).await?
+        {
+            attempts.record_failure(RetryCause::OutdatedLookup)?;
+            continue;
+        }
         let result = match result {
             Err(failure) if plan.terms.replay => {
                 Box::pin(replay::attach_to_moved_open(ctx, plan, failure)).await
