@@ -4,7 +4,8 @@ use clap::Command;
 
 /// The headings with their commands. What administrators do every day comes first.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Every day", &["status", "share", "user", "group", "file", "session", "snapshot", "backup"]),
+    ("Every day", &["status", "share", "user", "group", "file", "session"]),
+    ("Keep and get back files", &["snapshot", "backup", "restore", "replaced"]),
     ("Access", &["why", "acl", "privilege", "domain", "audit", "console"]),
     (
         "Keep a cluster running",

@@ -22,7 +22,7 @@ use holdfast_cli::{
 };
 use holdfast_host::broken_pipe::exit_on_broken_pipe;
 use holdfast_host::build_info;
-use holdfast_maintenance::{backup, mount_helper, service};
+use holdfast_maintenance::{backup, mount_helper, restore, service};
 use holdfast_setup::{disks, from_samba, host as setup};
 
 const COMMIT: &str = env!("HOLDFAST_BUILD_COMMIT");
@@ -141,6 +141,12 @@ enum TopLevelCommand {
     /// Copy a volume to another site, and restore it from there
     #[command(subcommand, long_about = backup::LONG_ABOUT, after_help = backup::EXAMPLES)]
     Backup(backup::BackupCommand),
+    /// Put a file, a folder or a share back from a snapshot or a backup
+    #[command(long_about = restore::command::LONG_ABOUT, after_help = restore::command::EXAMPLES)]
+    Restore(restore::command::RestoreArguments),
+    /// List, put back and delete the files that restores have replaced
+    #[command(subcommand, long_about = restore::replaced::LONG_ABOUT)]
+    Replaced(restore::replaced::ReplacedCommand),
     /// Manage tokens for the web console
     #[command(subcommand, long_about = console::LONG_ABOUT)]
     Console(console::ConsoleCommand),
@@ -242,6 +248,8 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Privilege(command) => privilege::run(command),
         TopLevelCommand::Snapshot(command) => snapshot::run(command),
         TopLevelCommand::Backup(command) => backup::run(command),
+        TopLevelCommand::Restore(arguments) => restore::command::run(arguments),
+        TopLevelCommand::Replaced(command) => restore::replaced::run(command),
         TopLevelCommand::Console(command) => console::run(command),
         TopLevelCommand::PassListener { socket } => holdfast_chaos::pass_listener(&socket),
         TopLevelCommand::Config(command) => config::run(command),

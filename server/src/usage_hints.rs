@@ -105,10 +105,6 @@ fn hint_for_subcommand(path: &[&str], rejected: &str) -> Option<&'static str> {
         ([], "version") => {
             "`holdfast --version` shows it; `holdfast status` shows the versions of all nodes"
         }
-        ([], "restore") => {
-            "`holdfast snapshot restore` puts a share back, `holdfast backup restore` a volume from another site, and \
-             `holdfast cluster import FILE` the settings of `holdfast cluster export`"
-        }
         (["cluster"], "join") | ([] | ["cluster"], "add-node") => {
             "prepare the new node with `holdfast cluster init --join`; then `holdfast node add` adds it"
         }

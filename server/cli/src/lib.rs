@@ -16,7 +16,6 @@ pub mod node;
 pub mod privilege;
 pub mod session;
 pub mod share;
-mod share_lookup;
 mod sizes;
 pub mod snapshot;
 pub mod status;

@@ -1,5 +1,6 @@
 //! Sets the quotas of btrfs and XFS for the size limits of shares. That takes root, which a node does not have.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
@@ -12,7 +13,8 @@ use holdfast_terminal::CommandResult;
 use holdfast_terminal::node_selector::NodeSelector;
 use holdfast_terminal::progress_poller::ProgressPoller;
 use holdfast_vfs::QuotaError;
-use holdfast_vfs::local::{projects, subvolumes};
+use holdfast_vfs::local::{projects, restore, set_directory_limit, subvolumes};
+use rustix::io::Errno;
 
 use crate::volume_job::directory_of;
 
@@ -24,7 +26,11 @@ pub fn limit_of(share: &pb::Share) -> Option<u64> {
 }
 
 /// The quota that the node expects: the smallest limit among the shares of the directory. `share` replaces the one of its name.
-fn directory_limit(volume: &Path, share: &pb::Share, existing: &[pb::Share]) -> Option<u64> {
+pub(crate) fn directory_limit(
+    volume: &Path,
+    share: &pb::Share,
+    existing: &[pb::Share],
+) -> Option<u64> {
     let is_neighbor = |other: &&pb::Share| {
         other.name != share.name
             && other.volume == share.volume
@@ -136,6 +142,35 @@ pub async fn update_project(
     })
 }
 
+/// Changes the quota that enforces the limit of `share`, if there is one. The share's setting stays.
+pub(crate) fn set_enforced_limit(
+    volume: &Path,
+    share: &pb::Share,
+    limit: Option<u64>,
+) -> CommandResult {
+    let in_share = |error: &dyn std::fmt::Display| {
+        anyhow!("cannot set the quota of the share \"{}\": {error}", printable(&share.name))
+    };
+    let directory = match restore::open_directory(File::open(volume)?, &share.path) {
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
+        opened => opened.map_err(|errno| in_share(&errno))?,
+    };
+    let path = directory_of(volume, share);
+    let mounts = MountTable::mounted()?;
+    match mounts.entry_containing(&path).filter(|mount| mount.fs_type == "xfs") {
+        Some(mount) => match projects::own_project(&path)?.filter(|_| mount.has_option("prjquota"))
+        {
+            Some(project) => ProjectQuotas { mount_point: &mount.mount_point }
+                .set_hard_limit(&path, project, limit),
+            None => Ok(()),
+        },
+        None => match set_directory_limit(&directory, limit) {
+            Err(QuotaError::Unsupported | QuotaError::NoSubvolume | QuotaError::Disabled) => Ok(()),
+            set => set.map_err(|error| in_share(&error)),
+        },
+    }
+}
+
 struct ProjectQuotas<'m> {
     mount_point: &'m Path,
 }
@@ -182,7 +217,11 @@ impl ProjectQuotas<'_> {
                 progress.report(&format!("{count} files count for the quota"));
             })?;
         }
+        self.set_hard_limit(directory, project, limit)
+    }
+
+    fn set_hard_limit(&self, directory: &Path, project: u32, limit: Option<u64>) -> CommandResult {
         self.run(&format!("limit -p bhard={}k {project}", limit.unwrap_or(0).div_ceil(1024)))?;
-        Ok(rustix::fs::syncfs(std::fs::File::open(directory)?)?)
+        Ok(rustix::fs::syncfs(File::open(directory)?)?)
     }
 }

@@ -23,9 +23,18 @@ pub struct EvictableLock {
 impl EvictableLock {
     /// The file that a command locks while it works for long on the volume at `mount_point`.
     pub fn path_for_volume(mount_point: &Path) -> PathBuf {
+        EvictableLock::path_for(mount_point, "lock")
+    }
+
+    /// Like [`EvictableLock::path_for_volume`], for the restores into a running cluster, which run beside a backup.
+    pub fn path_for_restores(mount_point: &Path) -> PathBuf {
+        EvictableLock::path_for(mount_point, "restores")
+    }
+
+    fn path_for(mount_point: &Path, suffix: &str) -> PathBuf {
         let name =
             mount_point.components().skip(1).map(|it| it.as_os_str().to_string_lossy() + "-");
-        Path::new(VOLUME_LOCK_DIRECTORY).join(name.collect::<String>() + "lock")
+        Path::new(VOLUME_LOCK_DIRECTORY).join(name.collect::<String>() + suffix)
     }
 
     /// None if another process has the lock.

@@ -13,6 +13,7 @@ pub mod password;
 pub mod plural;
 pub mod progress_poller;
 pub mod share_address;
+pub mod share_lookup;
 pub mod stop_signal;
 
 /// Result of a command. `main` prints the error, if there is one.

@@ -28,6 +28,9 @@ pub const BACKUP_TARGET_DIRECTORY: &str = ".holdfast/backup-target";
 /// Exists while `holdfast backup restore` fills the volume, and after an interruption of that.
 pub const RESTORATION_DIRECTORY: &str = ".holdfast/backup/restoration";
 
+/// The directory with the staged and the replaced files of `holdfast restore`, at the root of a volume and of each subvolume.
+pub const RESTORES_DIRECTORY: &str = ".holdfast/restores";
+
 /// The directory at the root of a btrfs volume with its snapshots, unless the configuration names another one.
 pub const BTRFS_SNAPSHOT_DIRECTORY: &str = ".holdfast-snapshots";
 

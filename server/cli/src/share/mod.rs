@@ -34,7 +34,7 @@ use self::host_options::ModeOption;
 use self::list::ListSharesArguments;
 pub use self::list::TIMED_FENCING_WARNING;
 use self::policy_options::PolicyOptions;
-use crate::share_lookup::find_share;
+use holdfast_terminal::share_lookup::find_share;
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
 pub const DEFAULT_CA_TIMEOUT_MILLIS: u64 = 180_000;

@@ -4,11 +4,12 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use holdfast_vfs::local::restore::ObjectMetadata;
 use rustix::fs::Advice;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::objects::{ObjectMetadata, open_beneath};
+use super::objects::open_beneath;
 
 /// Blocks are large and aligned, so that the checksums of a copy do not give its content away byte by byte.
 pub const BLOCK_BYTES: u64 = 4 << 20;
@@ -34,7 +35,8 @@ impl Probe {
         if !metadata.is_file() {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        let mut content = serde_json::to_vec(&(ObjectMetadata::of(&file)?, metadata.len()))?;
+        let mut content =
+            serde_json::to_vec(&(ObjectMetadata::read(&file)?.portable(), metadata.len()))?;
         let offset = self.block.saturating_mul(BLOCK_BYTES);
         // The disk is to be tested, and not its cache.
         rustix::fs::fadvise(&file, offset, BLOCK_BYTES.try_into().ok(), Advice::DontNeed)?;

@@ -14,12 +14,13 @@ use super::copies;
 use super::restore::{announce, give_to_node};
 use super::source::open_scheduled;
 use crate::local_node::MaintenanceArguments;
+use crate::tree::streams::large_streams;
 
 /// Beside the entries of the image, under a name that clients cannot use at a volume's root.
 const SECOND_PASS: &str = STAGING_DIRECTORY;
 
 /// Fills the empty directory `into` like the root of the volume, but only with `path` and the large streams of its files.
-/// Without `copy`, the newest one is used. `large_streams` names those streams once the files are there.
+/// Without `copy`, the newest one is used.
 pub fn fetch(
     volume: u64,
     host: &MaintenanceArguments,
@@ -27,7 +28,6 @@ pub fn fetch(
     path: &VolumePath,
     is_confirmed: bool,
     into: &Path,
-    large_streams: impl Fn() -> anyhow::Result<Vec<VolumePath>>,
 ) -> CommandResult {
     let context = BackupContext::open(host, volume)?;
     let reader = open_scheduled(&context)?;
@@ -39,7 +39,7 @@ pub fn fetch(
     }
     reader.fetch_paths(&copy, &[path.as_str().to_owned()], into)?;
 
-    let streams = if path.is_root() { Vec::new() } else { large_streams()? };
+    let streams = if path.is_root() { Vec::new() } else { large_streams(into, path)? };
     let streams: Vec<String> = streams.iter().map(|stream| stream.as_str().to_owned()).collect();
     if !streams.is_empty() {
         // A directory of its own has no link of the first pass, through which the second could write.
@@ -60,7 +60,7 @@ pub fn fetch(
         fs::remove_dir_all(second)?;
     }
     if let Some(root) = manifest.root.as_ref().filter(|_| path.is_root()) {
-        root.apply_to(&File::open(into)?)?;
+        root.write(File::open(into)?)?;
     }
     give_to_node(&context, &manifest, into)
 }

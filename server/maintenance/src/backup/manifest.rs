@@ -7,10 +7,10 @@ use anyhow::{anyhow, bail};
 use holdfast_system::files::entry_names;
 use holdfast_system::input::printable;
 use holdfast_vfs::VolumePath;
+use holdfast_vfs::local::restore::ObjectMetadata;
 use serde::{Deserialize, Serialize};
 
 use super::gap::Gap;
-use super::objects::ObjectMetadata;
 
 pub const FORMAT_VERSION: u32 = 1;
 const LISTED_GAPS_MAX: usize = 1000;

@@ -1,13 +1,11 @@
 //! Reaches the files of a tree by their paths in a volume's spelling, without following a link that a client has made.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, FileTimes, Permissions};
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use holdfast_system::files::entry_names;
 use holdfast_vfs::byte_names::encode_name;
@@ -15,10 +13,7 @@ use holdfast_vfs::local::subvolumes;
 use holdfast_vfs::name_rules::{
     BTRFS_SNAPSHOT_DIRECTORY, STREAMS_DIRECTORY, is_internal_directory,
 };
-use rustix::fs::{Mode, OFlags, ResolveFlags, XattrFlags};
-use serde::{Deserialize, Serialize};
-
-use crate::tree_copy::metadata::{ATTRIBUTE_BYTES_MAX, client_attributes};
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 /// `path` is in the spelling of a volume, which stands for any bytes.
 pub fn path_on_host(root: &Path, path: &str) -> PathBuf {
@@ -63,45 +58,4 @@ pub fn open_beneath(root: &File, path: &str) -> io::Result<File> {
     let rules = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
     let path = path_on_host(Path::new("."), path);
     Ok(rustix::fs::openat2(root, path, flags, Mode::empty(), rules)?.into())
-}
-
-/// All that clients see of a file or directory, apart from its content.
-#[derive(Serialize, Deserialize)]
-pub struct ObjectMetadata {
-    user: u32,
-    group: u32,
-    mode: u32,
-    modified: SystemTime,
-    /// Names and values, sorted.
-    attributes: Vec<(Vec<u8>, Vec<u8>)>,
-}
-
-impl ObjectMetadata {
-    pub fn of(object: &File) -> io::Result<ObjectMetadata> {
-        let metadata = object.metadata()?;
-        let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
-        let mut attributes = Vec::new();
-        for name in client_attributes(object)? {
-            let length = rustix::fs::fgetxattr(object, &name[..], &mut value[..])?;
-            attributes.push((name, value[..length].to_vec()));
-        }
-        attributes.sort();
-        Ok(ObjectMetadata {
-            user: metadata.uid(),
-            group: metadata.gid(),
-            mode: metadata.mode(),
-            // serde cannot write an earlier time.
-            modified: metadata.modified()?.max(SystemTime::UNIX_EPOCH),
-            attributes,
-        })
-    }
-
-    pub fn apply_to(&self, object: &File) -> io::Result<()> {
-        fchown(object, Some(self.user), Some(self.group))?;
-        object.set_permissions(Permissions::from_mode(self.mode))?;
-        for (name, value) in &self.attributes {
-            rustix::fs::fsetxattr(object, &name[..], value, XattrFlags::empty())?;
-        }
-        object.set_times(FileTimes::new().set_modified(self.modified))
-    }
 }

@@ -12,6 +12,7 @@ use holdfast_system::schedule::is_due;
 use holdfast_system::size::format_bytes;
 use holdfast_terminal::plural::pluralize;
 use holdfast_terminal::{CommandResult, block_on};
+use holdfast_vfs::local::restore::ObjectMetadata;
 use zeroize::Zeroizing;
 
 use super::address::TargetAddress;
@@ -19,7 +20,6 @@ use super::context::{BackupContext, BackupVolume, now_micros};
 use super::copies::CopySummary;
 use super::gap::Gap;
 use super::manifest::{Description, FORMAT_VERSION, Manifest};
-use super::objects::ObjectMetadata;
 use super::proof::prove;
 use super::restic::writer::ResticWriter;
 use super::send::sender::SiteWriter;
@@ -127,6 +127,7 @@ impl<'a> CopyJob<'a> {
             Ok((Zeroizing::new(client.export_settings().await?), client.shares().await?))
         })?;
         let settings = encrypt(&export, &self.settings.recipient)?;
+        context.volume.wait_for_restores()?;
         let mut tree = SourceTree::take(context, &shares)?;
         let manifest = describe(context, &tree, settings.len())?;
         let mut description = Description { manifest, settings };
@@ -214,7 +215,7 @@ fn describe(
         node_group: account.group_id(),
         settings_bytes: settings_bytes as u64,
         parts: tree.parts.clone(),
-        root: Some(ObjectMetadata::of(&File::open(&tree.root)?)?),
+        root: Some(ObjectMetadata::read(&File::open(&tree.root)?)?),
         is_live: tree.kind == TreeKind::Live,
         size_bytes: Some(tree.survey.size_bytes),
         added_bytes: None,

@@ -5,6 +5,7 @@
 mod backup;
 mod message;
 mod notifier;
+mod restores;
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use tokio::time::sleep;
 
 use self::backup::BackupScheduler;
 use self::notifier::Notifier;
+use self::restores::RestoreTidier;
 use crate::local_node::{MaintenanceArguments, connect, read_status};
 use crate::mount_helper;
 use crate::scrub::{self, ScrubScheduler};
@@ -68,6 +70,7 @@ async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
     let mut notifier = Notifier::resume(state);
     let mut scheduler = ScrubScheduler::default();
     let mut backups = BackupScheduler::default();
+    let mut restores = RestoreTidier::default();
     let mut logged_problems = Vec::new();
     loop {
         // A slip in the file must not silence the service, so the last good settings stay in force.
@@ -76,10 +79,12 @@ async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
         notifier.poll(&config, status.as_ref()).await;
         let scheduled = status.as_ref().map_or(Ok(()), |it| scheduler.poll(&config, state, it));
         let copied = status.as_ref().map_or(Ok(()), |it| backups.poll(file, &config, state, it));
+        let tidied = status.as_ref().map_or(Ok(()), |status| restores.poll(file, &config, status));
         let has_joined = status.is_ok_and(|status| !status.nodes.is_empty());
         let reported = if has_joined { report(&config, state, &notifier).await } else { Ok(()) };
 
-        let errors = [reloaded, scheduled, copied, reported].into_iter().filter_map(Result::err);
+        let errors =
+            [reloaded, scheduled, copied, tidied, reported].into_iter().filter_map(Result::err);
         let problems: Vec<String> = errors.map(|error| error.to_string()).collect();
         for problem in problems.iter().filter(|problem| !logged_problems.contains(*problem)) {
             tracing::error!("{problem}");

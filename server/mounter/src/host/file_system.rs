@@ -284,10 +284,18 @@ fn is_on_top(mount: &Mount) -> bool {
 
 /// A scrub, backup or restoration would keep the file system and its device in use for hours. True if one was running.
 fn cancel_jobs(mount_point: &Path) -> bool {
-    let evicted = EvictableLock::evict(&EvictableLock::path_for_volume(mount_point));
-    let evicted = evicted.inspect_err(|error| tracing::warn!(%error, "cannot end a backup"));
+    let locks = [
+        EvictableLock::path_for_volume(mount_point),
+        EvictableLock::path_for_restores(mount_point),
+    ];
+    let evicted = locks.map(|lock| {
+        let evicted = EvictableLock::evict(&lock);
+        evicted
+            .inspect_err(|error| tracing::warn!(%error, "cannot end a backup or restore"))
+            .unwrap_or(false)
+    });
     let was_searching = fs::remove_file(search_marker(mount_point)).is_ok();
-    cancel_scrub(mount_point) | evicted.unwrap_or(false) | was_searching
+    cancel_scrub(mount_point) | evicted.contains(&true) | was_searching
 }
 
 /// A scrub searches the trees of the volume only while this file exists.

@@ -29,7 +29,7 @@ use super::profile::FileSystemProfile;
 use super::volume::open_beneath;
 
 /// Attribute with the ids of files without a birth time: version, inode, random bits.
-pub const ID_ATTRIBUTE: &str = "user.holdfast.id";
+pub(super) const ID_ATTRIBUTE: &str = "user.holdfast.id";
 const ID_VERSION: u8 = 1;
 
 /// Set in the ids of all files in snapshots, and in no others. Snapshots have inodes with the

@@ -50,6 +50,7 @@ mod read_range;
 mod removable;
 mod reparse;
 mod reservation;
+pub mod restore;
 mod security;
 mod shared_call;
 mod shutdown_check;
@@ -90,20 +91,18 @@ use super::{
     Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics, WatchScope,
 };
 use crate::unix_rights::StrictPermissions;
-use crate::{DirectoryQuota, QuotaError, RangeCloneId};
+use crate::{DirectoryQuota, QuotaError, RangeCloneId, RestoreId, StagedRestore};
 use errno::os_error;
 use file::LocalFile;
 use fs_object::FsObject;
-pub use identity::ID_ATTRIBUTE;
 use mirror_barrier::MirrorBarrier;
 pub use mirror_barrier::wait_for_mirror;
 use names::OwnedEntryRef;
 pub use open_error::VolumeOpenError;
 use open_fd::FdAccess;
 pub use pool::BLOCKING_THREADS_MAX;
-pub use quota::projects;
+pub use quota::{projects, set_directory_limit};
 use snapshots::{SnapshotMethod, VolumeSnapshots};
-pub use streams::restore_external_streams;
 pub use subvolume_staging::remove_orphans_of_subvolumes;
 pub use thread_role::mark_connection_thread;
 use volume::{VolumeState, VolumeView};
@@ -640,6 +639,14 @@ impl Vfs for LocalVolume {
     async fn lock(&self, _issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {
         let object = object.clone();
         run_on(self.volume_of(&object.path), move |volume| volume.lock_object(&object)).await
+    }
+
+    async fn staged_restore(&self, _issuer: IoIssuer, id: RestoreId) -> VfsResult<StagedRestore> {
+        self.run(move |volume| volume.staged_restore(id)).await
+    }
+
+    async fn commit_restore(&self, _issuer: IoIssuer, id: RestoreId) -> VfsResult<()> {
+        self.run(move |volume| volume.commit_restore(id)).await
     }
 
     async fn inspect_mount(&self, _issuer: IoIssuer) -> VfsResult<MountReport> {

@@ -17,7 +17,7 @@ use super::volume::{VolumeState, dos_attributes};
 use crate::byte_names::decode_name;
 use crate::{FileKind, FileRef, LinkTarget, VfsResult, symlink_reparse_point};
 
-const REPARSE_ATTRIBUTE: &str = "user.SmbReparse";
+pub(super) const REPARSE_ATTRIBUTE: &str = "user.SmbReparse";
 
 /// The reparse point that an object is, if it is one that clients may see.
 pub(super) fn reparse_point(

@@ -33,7 +33,7 @@ const ID_FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR).union(Mode::RGRP).union(
 
 /// Attribute of the root that records the choice of [`FileIdScheme::Inode`] for nodes that open the volume before it
 /// has an id file.
-const INODE_IDS_ATTRIBUTE: &str = "user.holdfast.inode-ids";
+pub(super) const INODE_IDS_ATTRIBUTE: &str = "user.holdfast.inode-ids";
 
 const HEADER: &str =
     "# Holdfast knows this volume by this file. Move, copy and restore it with the volume.\n";

@@ -222,7 +222,8 @@ impl CopyReader for Repository {
             File::create(&begun)?;
         }
         self.restic.succeeded(self.restore(copy, &[], volume)?)?;
-        Ok(manifest.root.iter().try_for_each(|root| root.apply_to(&File::open(volume)?))?)
+        let volume = File::open(volume)?;
+        Ok(manifest.root.iter().try_for_each(|root| root.write(&volume))?)
     }
 }
 

@@ -22,7 +22,7 @@ use crate::backup::objects::{empty_volume, is_of_cluster};
 use crate::backup::ssh::{self, RemoteHost};
 use crate::backup::target::CopyReader;
 use crate::state_directory::StateDirectory;
-use crate::tree_copy;
+use crate::tree::copy::copy_content;
 
 /// In the state directory. The key belongs to this host, so a loan to a new cluster gives the old one nothing.
 const READER_KEY_FILE: &str = "reader-key";
@@ -188,9 +188,7 @@ impl CopyReader for SiteReader {
         for (part, source) in manifest.parts.iter().zip(&sources) {
             match part.volume_path()? {
                 // The root of a mounted file system cannot be replaced. Its files share their blocks with the fetched ones.
-                path if path.is_root() => {
-                    tree_copy::replace_content(source, volume, &is_of_cluster)?
-                }
+                path if path.is_root() => copy_content(source, volume, &is_of_cluster)?,
                 path => subvolumes::graft(source, volume, &path)?,
             }
         }

@@ -37,24 +37,28 @@ impl VolumeState {
         path: &VolumePath,
         limit: Option<u64>,
     ) -> Result<(), QuotaError> {
-        let directory = self.open_quota_directory(path)?;
-        if btrfs::contains(&directory)? {
-            return btrfs::set_limit(&directory, limit);
-        }
-        let value = limit.unwrap_or(0).to_string();
-        match FsObject::Open(directory.as_fd()).set_attribute(
-            CEPH_LIMIT,
-            value.as_bytes(),
-            XattrFlags::empty(),
-        ) {
-            Err(Errno::OPNOTSUPP) => Err(QuotaError::Unsupported),
-            Err(Errno::PERM | Errno::ACCESS) => Err(QuotaError::NeedsCephCapability),
-            result => result.map_err(storage_error),
-        }
+        set_directory_limit(&self.open_quota_directory(path)?, limit)
     }
 
     fn open_quota_directory(&self, path: &VolumePath) -> Result<OwnedFd, QuotaError> {
         self.open_path(path, OFlags::RDONLY | OFlags::DIRECTORY).map_err(storage_error)
+    }
+}
+
+/// Sets or removes the quota of a subvolume of btrfs, or of a directory of CephFS. Blocks.
+pub fn set_directory_limit(directory: &OwnedFd, limit: Option<u64>) -> Result<(), QuotaError> {
+    if btrfs::contains(directory)? {
+        return btrfs::set_limit(directory, limit);
+    }
+    let value = limit.unwrap_or(0).to_string();
+    match FsObject::Open(directory.as_fd()).set_attribute(
+        CEPH_LIMIT,
+        value.as_bytes(),
+        XattrFlags::empty(),
+    ) {
+        Err(Errno::OPNOTSUPP) => Err(QuotaError::Unsupported),
+        Err(Errno::PERM | Errno::ACCESS) => Err(QuotaError::NeedsCephCapability),
+        result => result.map_err(storage_error),
     }
 }
 

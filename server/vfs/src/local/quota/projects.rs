@@ -13,6 +13,7 @@ use rustix::ioctl::{Opcode, Updater, opcode};
 
 use super::storage_error;
 use crate::local::tree_walk::for_each_object;
+use crate::local::volume::{XFS_MAGIC, has_file_system_type};
 use crate::{DirectoryQuota, QuotaError};
 
 /// `struct fsxattr`.
@@ -60,27 +61,42 @@ pub(in crate::local) fn set_project(
     ioctl::<SET_ATTRIBUTES>(object, ProjectAttributes { flags, project, ..found }).map(drop)
 }
 
+/// Gives a new directory the project of `model`, if that has one, so that its entries can be moved there.
+pub fn match_project(directory: BorrowedFd<'_>, model: BorrowedFd<'_>) -> Result<(), Errno> {
+    match project_of(model)? {
+        Some(project) => set_project(directory, project, true),
+        None => Ok(()),
+    }
+}
+
+/// Takes an object of XFS out of its project, so that it counts for no quota.
+pub fn leave_project(object: BorrowedFd<'_>) -> Result<(), Errno> {
+    if !has_file_system_type(object, &[XFS_MAGIC]) {
+        return Ok(());
+    }
+    set_project(object, 0, false)
+}
+
 /// The project of which a directory is the top. None if it has none, or that of its parent.
 pub fn own_project(directory: &Path) -> io::Result<Option<u32>> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     Ok(own_project_of(&rustix::fs::open(directory, flags, Mode::empty())?)?)
 }
 
+fn project_of(directory: BorrowedFd<'_>) -> Result<Option<u32>, Errno> {
+    // Other file systems may not know the call for the project.
+    match rustix::fs::ioctl_getflags(directory) {
+        Ok(flags) if flags.contains(IFlags::PROJECT_INHERIT) => inherited_project(directory),
+        _ => Ok(None),
+    }
+}
+
 fn own_project_of(directory: &OwnedFd) -> Result<Option<u32>, Errno> {
-    let project_of = |directory: &OwnedFd| {
-        // Other file systems may not know the call for the project.
-        match rustix::fs::ioctl_getflags(directory) {
-            Ok(flags) if flags.contains(IFlags::PROJECT_INHERIT) => {
-                inherited_project(directory.as_fd())
-            }
-            _ => Ok(None),
-        }
-    };
-    let Some(project) = project_of(directory)? else { return Ok(None) };
+    let Some(project) = project_of(directory.as_fd())? else { return Ok(None) };
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let parents_project = match rustix::fs::openat(directory, "..", flags, Mode::empty()) {
         Err(Errno::ACCESS) => None,
-        parent => project_of(&parent?)?,
+        parent => project_of(parent?.as_fd())?,
     };
     Ok((parents_project != Some(project)).then_some(project))
 }

@@ -22,7 +22,7 @@ mod external;
 mod file;
 mod garbage_collection;
 mod names;
-mod restoring;
+pub(super) mod restoring;
 #[cfg(test)]
 mod tests;
 
@@ -46,7 +46,6 @@ use crate::{
 };
 use attribute::{StreamContent, StreamPointer};
 pub(super) use file::open;
-pub use restoring::restore_external_streams;
 
 /// Maximum number of bytes that a stream has in its attribute. ext4 must have room for several streams of this size and
 /// a security descriptor.

@@ -1,92 +1,58 @@
-//! Gives the files that were copied out of a snapshot the external streams that they had there.
+//! Gives the copy of a file the external streams that its original has.
 //!
-//! Their pointers lead to the streams of the current files. Each such file therefore gets a directory of streams under a new id.
-//! Its content counts as copied, as after the restoration of a whole volume.
+//! The pointers of a file in a snapshot lead to the streams of the current file. Each copy therefore gets a directory of streams
+//! under a new id. Its content counts as copied, as after the restoration of a whole volume.
 
-use std::collections::BTreeSet;
-use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, File};
-use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown, lchown};
-use std::path::Path;
+use std::os::fd::BorrowedFd;
 
-use rustix::fs::{OFlags, XattrFlags};
+use rustix::fs::XattrFlags;
+use rustix::io::Errno;
 
 use super::attribute::{self, StreamContent, StreamPointer};
-use super::external::{FINGERPRINT_ATTRIBUTE, stream_directory_path, stream_file_path};
+use super::external::{FINGERPRINT_ATTRIBUTE, stream_file_path};
 use crate::local::fs_object::FsObject;
-use crate::local::tree_walk::for_each_object;
-use crate::local::volume::{DIRECTORY_MODE, FILE_MODE};
-use crate::name_rules::STREAMS_DIRECTORY;
+use crate::local::restore::ObjectMetadata;
 
-/// `tree` is a copy of a directory of `snapshot`, which is one of `volume`, apart from the entries that `is_excluded` names.
-/// `salt` must be random. Blocks.
-pub fn restore_external_streams(
-    volume: &Path,
-    snapshot: &Path,
-    tree: &Path,
-    is_excluded: &dyn Fn(&OsStr) -> bool,
-    salt: u128,
-) -> io::Result<()> {
-    // A file with several names is visited again.
-    let mut new_owners = BTreeSet::new();
-    for_each_object(tree, is_excluded, &mut |object, _| {
-        for (attribute, pointer) in pointers_of(object)? {
-            if new_owners.contains(&pointer.owner) {
-                continue;
-            }
-            let restored = StreamPointer { owner: pointer.owner ^ salt, ..pointer };
-            new_owners.insert(restored.owner);
-            // Without content, the file was a copy that a host had made, and had no such stream.
-            let content = snapshot.join(stream_file_path(&pointer));
-            if content.try_exists()? {
-                copy_content(&content, volume, &restored)?;
-            }
-            let value = StreamContent::External(restored).encode();
-            FsObject::Open(object).set_attribute(&attribute, &value, XattrFlags::empty())?;
-        }
-        Ok(())
-    })
+/// A stream of an object whose content is in a file of its own.
+pub struct ExternalStream {
+    attribute: String,
+    pointer: StreamPointer,
 }
 
-fn pointers_of(object: BorrowedFd<'_>) -> io::Result<Vec<(String, StreamPointer)>> {
-    let object = FsObject::Open(object);
-    let mut pointers = Vec::new();
-    for name in object.attribute_names()? {
-        if attribute::stream_name(&name).is_some()
-            && let Some(value) = object.attribute(&name)?
-            && let (StreamContent::External(pointer), _) = StreamContent::decode(value)
-        {
-            pointers.push((name, pointer));
-        }
+impl ExternalStream {
+    pub fn all_of(object: &ObjectMetadata) -> Vec<ExternalStream> {
+        let streams =
+            object.attributes.iter().filter(|(name, _)| attribute::stream_name(name).is_some());
+        let external =
+            streams.filter_map(|(name, value)| match StreamContent::decode(value.clone()) {
+                (StreamContent::External(pointer), _) => {
+                    Some(ExternalStream { attribute: name.clone(), pointer })
+                }
+                (StreamContent::Inline(_), _) => None,
+            });
+        external.collect()
     }
-    Ok(pointers)
-}
 
-fn copy_content(source: &Path, volume: &Path, pointer: &StreamPointer) -> io::Result<()> {
-    let no_link = OFlags::NOFOLLOW.bits().cast_signed();
-    let mut source = File::options().read(true).custom_flags(no_link).open(source)?;
-    let original = source.metadata()?;
-    for directory in [STREAMS_DIRECTORY, &stream_directory_path(pointer.owner)] {
-        let path = volume.join(directory);
-        match DirBuilder::new().mode(DIRECTORY_MODE.bits()).create(&path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            created => {
-                created.and_then(|()| lchown(&path, Some(original.uid()), Some(original.gid())))?
-            }
-        }
+    /// The file with the content, from the root of the volume.
+    pub fn content_path(&self) -> String {
+        stream_file_path(&self.pointer)
     }
-    let mut options = fs::OpenOptions::new();
-    options.write(true).create_new(true).mode(FILE_MODE.bits());
-    let mut copy = options.open(volume.join(stream_file_path(pointer)))?;
-    io::copy(&mut source, &mut copy)?;
-    fchown(&copy, Some(original.uid()), Some(original.gid()))?;
-    copy.set_modified(original.modified()?)?;
-    // No file has this fingerprint, so the content counts as copied.
-    Ok(FsObject::Open(copy.as_fd()).set_attribute(
-        FINGERPRINT_ATTRIBUTE,
-        &[0],
-        XattrFlags::empty(),
-    )?)
+
+    /// Lets `object` point to the directory of streams with the id `owner`.
+    pub fn redirect(&mut self, object: &mut ObjectMetadata, owner: u128) {
+        self.pointer.owner = owner;
+        object
+            .attributes
+            .insert(self.attribute.clone(), StreamContent::External(self.pointer).encode());
+    }
+
+    pub fn remove_from(&self, object: &mut ObjectMetadata) {
+        object.attributes.remove(&self.attribute);
+    }
+
+    /// Makes a file of content belong to every object that points to it.
+    pub fn mark_as_copied(content: BorrowedFd<'_>) -> Result<(), Errno> {
+        // No file has this fingerprint.
+        FsObject::Open(content).set_attribute(FINGERPRINT_ATTRIBUTE, &[0], XattrFlags::empty())
+    }
 }

@@ -15,7 +15,8 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Mode, OFlags, Stat, Timespec, Timestamps, UTIME_OMIT};
 use rustix::io::Errno;
 
-use self::calls::{id_of, is_subvolume_root, open_directory, snapshot_in};
+pub use self::calls::is_subvolume_root;
+use self::calls::{id_of, open_directory, snapshot_in};
 pub use self::nested::Survey;
 use self::reserve::{Purpose, Reserve};
 use super::volume::{BTRFS_MAGIC, has_file_system_type};

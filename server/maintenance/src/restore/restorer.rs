@@ -1,0 +1,357 @@
+//! One restore from beginning to end.
+
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use anyhow::{anyhow, bail};
+use holdfast_admin::pb;
+use holdfast_proto::types::VolumeId;
+use holdfast_system::input::printable;
+use holdfast_system::size::format_bytes;
+use holdfast_terminal::plural::pluralize;
+use holdfast_terminal::{CommandResult, block_on};
+use holdfast_vfs::byte_names::encode_name;
+use holdfast_vfs::local::restore::{RestoreDirectory, RestorePhase, open_directory};
+use holdfast_vfs::local::subvolumes;
+use holdfast_vfs::name_rules::{BTRFS_SNAPSHOT_DIRECTORY, MAX_NAME_BYTES, STAGING_DIRECTORY};
+use holdfast_vfs::{RestoreId, VolumePath};
+use rustix::io::Errno;
+
+use super::fixed_directories::FixedDirectories;
+use super::job::{DAYS_KEPT, FETCHED_DIRECTORY, Job, JobRecord};
+use super::keeping::IMAGE_DIRECTORY;
+use super::limits::LimitScope;
+use super::locked_volume::LockedVolume;
+use super::lookup::{FoundPath, HiddenNames, look_up};
+use super::staging::Staging;
+use crate::local_node::connect;
+use crate::quota::limit_of;
+use crate::tree::copy::TreeCopier;
+use crate::tree::removal::remove_entry;
+use crate::tree::streams::StreamCopier;
+use crate::tree::walk::{in_path, join, shown, split_last};
+
+/// A longer end of a name does not count as its extension.
+const EXTENSION_BYTES_MAX: usize = 32;
+
+/// Fills an empty directory with an image of the volume that has the given path, and its large streams.
+pub type Fetch<'f> = &'f dyn Fn(&VolumePath, &Path) -> CommandResult;
+
+/// Each is a directory that looks like the root of the volume.
+pub enum RestoreSource<'s> {
+    Snapshot(&'s pb::Snapshot),
+    Backup {
+        name: &'s str,
+        fetch: Fetch<'s>,
+    },
+    /// What an earlier restore has replaced.
+    Replaced(RestoreId),
+}
+
+impl RestoreSource<'_> {
+    pub fn describe(&self) -> String {
+        match self {
+            RestoreSource::Snapshot(snapshot) => format!("snapshot {}", snapshot.name),
+            RestoreSource::Backup { name, .. } => format!("backup {name}"),
+            RestoreSource::Replaced(id) => format!("replaced files {id}"),
+        }
+    }
+}
+
+pub struct RestoreRequest<'r> {
+    pub share: &'r str,
+    /// Begins with the home directory, if there is one.
+    pub path_in_share: &'r str,
+    /// The same from the root of the volume, in any case.
+    pub path: &'r str,
+    pub source: RestoreSource<'r>,
+    pub placement: Placement,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Placement {
+    InPlace,
+    /// Under another name in the same directory.
+    Beside,
+    /// As a new directory in the original, which is the top of what its users see.
+    Inside,
+}
+
+impl LockedVolume {
+    /// Prints what was done.
+    pub fn restore(&self, request: &RestoreRequest<'_>) -> CommandResult {
+        if let Err(error) = self.tidy() {
+            eprintln!("warning: {error}");
+        }
+        let hidden = self.hidden_names();
+        let unchanged = |error| anyhow!("no file was changed: {error}");
+        let present = look_up(self.root.as_fd(), request.path, &hidden).map_err(unchanged)?;
+        if request.placement == Placement::InPlace {
+            let check =
+                pb::CheckRestoreRequest { volume: self.volume.id, path: present.path.clone() };
+            block_on(async { Ok(connect(&self.config).await?.check_restore(check).await?) })
+                .map_err(unchanged)?;
+        }
+        let (share, path_in_share) = (request.share.to_owned(), request.path_in_share.to_owned());
+        let record = JobRecord::new(share, path_in_share, present.path, request.source.describe());
+        let create = || Job::create(self.root.as_fd(), self.owner, record);
+        let mut job = self.limits.without(LimitScope::VolumeRoot, create).map_err(unchanged)?;
+        let committed = self
+            .stage(request, &hidden, &mut job)
+            .and_then(|staged| self.commit(&job).map(|()| staged));
+        let error = match committed {
+            Ok(staged) => return self.conclude(job, &staged),
+            Err(error) => error,
+        };
+        if matches!(
+            job.directory.phase(),
+            Ok(RestorePhase::Emptying | RestorePhase::Filling | RestorePhase::Done)
+        ) {
+            bail!(
+                "{error}\nThe cluster has begun to put the files in place, and finishes that when a node serves the volume. \
+                 Clients wait until then"
+            );
+        }
+        if let Err(error) = self.settle(job, true) {
+            eprintln!(
+                "warning: the maintenance service has to remove the staged files, and set the size limits again: {error}"
+            );
+        }
+        Err(unchanged(error))
+    }
+
+    fn conclude(&self, job: Job, staged: &StagedFiles) -> CommandResult {
+        let id = job.id;
+        let subject = shown(&job.record.subject());
+        let new_name = staged
+            .new_name
+            .as_ref()
+            .map(|name| format!(", as {}", shown(name)))
+            .unwrap_or_default();
+        let files = pluralize(staged.file_count, "file");
+        println!("Restored {subject} from {}{new_name}: {files}.", printable(&job.record.source));
+        let kept = self.settle(job, true).map_err(|error| {
+            anyhow!(
+                "the replaced files still take space in the share: {error}\nThe maintenance service tries again. \
+                 `holdfast replaced delete {id}` gives them up"
+            )
+        })?;
+        if let Some(bytes) = kept.and_then(|job| job.record.kept_bytes) {
+            println!(
+                "The replaced files ({}) are kept for {DAYS_KEPT} days. To undo this: holdfast replaced restore {id}",
+                format_bytes(bytes)
+            );
+        }
+        Ok(())
+    }
+
+    fn hidden_names(&self) -> HiddenNames {
+        let settings = self.config.snapshots.get(&VolumeId(self.volume.id));
+        let default =
+            subvolumes::is_on_btrfs(&self.volume.root).then_some(BTRFS_SNAPSHOT_DIRECTORY);
+        let configured = settings.map(|settings| settings.pattern.hidden_directory());
+        HiddenNames { snapshots: configured.or(default).map(str::to_owned) }
+    }
+
+    /// Leaves a complete and stable copy with its plan.
+    fn stage(
+        &self,
+        request: &RestoreRequest<'_>,
+        hidden: &HiddenNames,
+        job: &mut Job,
+    ) -> anyhow::Result<StagedFiles> {
+        let root = self.root.as_fd();
+        let image = self.open_image(&request.source, job)?;
+        let source = find_source(image.as_fd(), request.path, hidden, &job.record)?;
+        let mut destination = look_up(root, &source.path, hidden)?;
+        let mut new_name = None;
+        if request.placement != Placement::InPlace {
+            destination =
+                self.free_name(&destination.path, source.is_directory, request.placement, hidden)?;
+            new_name = Some(split_last(&destination.path).1.to_owned());
+        }
+        let shares = self.limits.shares()?;
+        let copier = self.copier(&request.source, &image, job, &shares)?;
+        let find_fixed = || {
+            FixedDirectories::find((root, &self.volume.root), &destination.path, &shares, hidden)
+        };
+        let fixed = destination.is_directory.then(find_fixed).transpose()?;
+        self.limits.lift(LimitScope::Around(&job.record.path))?;
+        let mut staging = Staging { root, image: image.as_fd(), hidden, job, copier };
+        let plan = match fixed.filter(|fixed| fixed.contains(&destination.path)) {
+            None => staging.stage_entry(&source.path, &destination)?,
+            Some(fixed) if fixed.is_untouched(&destination.path) => {
+                bail!("{} is a mount point, or read-only", shown(&destination.path))
+            }
+            Some(fixed) if source.is_directory => {
+                staging.stage_contents(&source.path, &destination.path, &fixed)?
+            }
+            Some(_) => bail!(
+                "{} was a file, but is or contains a share, a subvolume or a mount point now. Rename it",
+                shown(&destination.path)
+            ),
+        };
+        let file_count = staging.copier.file_count;
+        if let RestoreSource::Snapshot(snapshot) = request.source {
+            self.ensure_still_exists(snapshot)?;
+        }
+        job.directory.set_plan(&plan)?;
+        rustix::fs::syncfs(root)?;
+        Ok(StagedFiles { file_count, new_name })
+    }
+
+    fn open_image(&self, source: &RestoreSource<'_>, job: &Job) -> anyhow::Result<OwnedFd> {
+        let path = match source {
+            RestoreSource::Snapshot(snapshot) => snapshot.path.clone(),
+            RestoreSource::Replaced(id) => join(&RestoreDirectory::path(*id), IMAGE_DIRECTORY),
+            RestoreSource::Backup { fetch, .. } => {
+                let path = join(&RestoreDirectory::path(job.id), FETCHED_DIRECTORY);
+                self.limits.lift(LimitScope::VolumeRoot)?;
+                self.owner.ensure_directory(&self.root, &path)?;
+                fetch(&VolumePath::parse(&job.record.path)?, &self.volume.root.join(&path))?;
+                self.remove_staging_directories(&path)?;
+                path
+            }
+        };
+        open_directory(&self.root, &path).map_err(|errno| in_path(&path, errno))
+    }
+
+    /// A fetched image does not show which of its directories were subvolumes, and so had a staging directory.
+    fn remove_staging_directories(&self, image: &str) -> CommandResult {
+        if !subvolumes::is_subvolume_root(self.root.as_fd()) {
+            return Ok(());
+        }
+        for subvolume in
+            subvolumes::list(&self.volume.root, self.hidden_names().snapshots.as_deref())?
+        {
+            match open_directory(&self.root, &join(image, &subvolume)) {
+                Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+                copy => remove_entry(copy?.as_fd(), STAGING_DIRECTORY)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn copier(
+        &self,
+        source: &RestoreSource<'_>,
+        image: &OwnedFd,
+        job: &Job,
+        shares: &[pb::Share],
+    ) -> anyhow::Result<TreeCopier> {
+        let mut sources = vec![image.try_clone()?];
+        if matches!(source, RestoreSource::Replaced(_)) {
+            sources.push(self.root.try_clone()?);
+        }
+        let streams = StreamCopier::new(
+            sources,
+            self.root.try_clone()?,
+            self.owner,
+            job.record.stream_prefix,
+        );
+        let mut copier = TreeCopier::new("copying the files", Some(streams));
+        // The directory of a share with a size limit may have been deleted.
+        if subvolumes::is_subvolume_root(self.root.as_fd()) {
+            let limited = shares.iter().filter(|share| limit_of(share).is_some());
+            copier.subvolumes =
+                limited.map(|share| share.path.trim_matches('/').to_owned()).collect();
+        }
+        Ok(copier)
+    }
+
+    /// A path beside or inside `original` that nothing has.
+    fn free_name(
+        &self,
+        original: &str,
+        is_directory: bool,
+        placement: Placement,
+        hidden: &HiddenNames,
+    ) -> anyhow::Result<FoundPath> {
+        let (directory, name) =
+            if placement == Placement::Inside { (original, "") } else { split_last(original) };
+        let mut number = 1;
+        loop {
+            let path = join(directory, &restored_name(name, is_directory, number));
+            let found = look_up(self.root.as_fd(), &path, hidden)?;
+            if found.first_missing.is_some() {
+                return Ok(found);
+            }
+            number += 1;
+        }
+    }
+
+    /// The files of a snapshot that is being deleted vanish without an error.
+    fn ensure_still_exists(&self, snapshot: &pb::Snapshot) -> CommandResult {
+        let listed = block_on(async { Ok(connect(&self.config).await?.list_snapshots().await?) })?;
+        let is_same = |other: &pb::Snapshot| {
+            other.volume == snapshot.volume
+                && other.name == snapshot.name
+                && other.status == snapshot.status
+        };
+        if !listed.snapshots.iter().any(is_same) {
+            bail!(
+                "the snapshot has been deleted meanwhile. Choose another one, and keep that from expiring"
+            );
+        }
+        Ok(())
+    }
+}
+
+struct StagedFiles {
+    file_count: u64,
+    /// The name of a copy that is not in the original's place.
+    new_name: Option<String>,
+}
+
+fn find_source(
+    image: BorrowedFd<'_>,
+    path: &str,
+    hidden: &HiddenNames,
+    record: &JobRecord,
+) -> anyhow::Result<FoundPath> {
+    let source = look_up(image, path, hidden)
+        .map_err(|error| anyhow!("in {}, {error}", printable(&record.source)))?;
+    let is_missing = source.first_missing.is_some()
+        || open_directory(image, &source.path).is_ok_and(subvolumes::is_placeholder);
+    if is_missing {
+        bail!(
+            "{} has no {}. Check the path, or choose another one",
+            printable(&record.source),
+            shown(&record.subject())
+        );
+    }
+    Ok(source)
+}
+
+/// "plan (restored).txt", then "plan (restored 2).txt". Without a name, "Restored".
+fn restored_name(name: &str, is_directory: bool, number: u32) -> String {
+    let number = if number == 1 { String::new() } else { format!(" {number}") };
+    if name.is_empty() {
+        return format!("Restored{number}");
+    }
+    let dot = name
+        .rfind('.')
+        .filter(|dot| !is_directory && *dot > 0 && name.len() - dot <= EXTENSION_BYTES_MAX);
+    let (stem, extension) = name.split_at(dot.unwrap_or(name.len()));
+    let suffix = format!(" (restored{number}){extension}");
+    let mut stem = stem.to_owned();
+    while encode_name(&stem).len() + suffix.len() > MAX_NAME_BYTES {
+        stem.pop();
+    }
+    stem + &suffix
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_beside_its_original_keeps_the_extension_and_fits() {
+        assert_eq!(restored_name("plan.txt", false, 1), "plan (restored).txt");
+        assert_eq!(restored_name("v1.2", true, 2), "v1.2 (restored 2)");
+        assert_eq!(restored_name(".profile", false, 1), ".profile (restored)");
+        assert_eq!(restored_name("", true, 3), "Restored 3");
+        let longest = restored_name(&format!("{}.txt", "ä".repeat(125)), false, 1);
+        assert!(longest.len() <= MAX_NAME_BYTES && longest.ends_with("ä (restored).txt"));
+    }
+}

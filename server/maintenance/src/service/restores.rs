@@ -1,0 +1,80 @@
+//! Has the restores on each volume that this host serves tidied: interrupted ones ended, and expired files deleted.
+//!
+//! That is a process of its own, so that the mount helper can end it when the volume moves.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use holdfast_admin::pb;
+use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::ports::Clock;
+use holdfast_host::config::NodeConfig;
+use holdfast_terminal::CommandResult;
+
+use crate::restore::needs_tidying;
+use crate::volume_job::served_epoch;
+
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct RestoreTidier {
+    running: BTreeMap<u64, JoinHandle<CommandResult>>,
+    /// On the boot clock, by volume.
+    paused_until: BTreeMap<u64, Duration>,
+}
+
+impl RestoreTidier {
+    pub fn poll(
+        &mut self,
+        config_file: &Path,
+        config: &NodeConfig,
+        status: &pb::StatusReply,
+    ) -> CommandResult {
+        for (id, thread) in self.running.extract_if(.., |_, thread| thread.is_finished()) {
+            if let Err(error) =
+                thread.join().unwrap_or_else(|_| Err(anyhow!("a thread has panicked")))
+            {
+                self.paused_until.insert(id, HostClock.boot() + PAUSE_AFTER_FAILURE);
+                bail!("cannot tidy the restores of volume {id}: {error}");
+            }
+        }
+        // Only root restores.
+        if status.nodes.is_empty() || !rustix::process::geteuid().is_root() {
+            return Ok(());
+        }
+        for (id, path) in &config.volumes {
+            let is_paused =
+                self.paused_until.get(&id.0).is_some_and(|until| HostClock.boot() < *until);
+            if is_paused
+                || self.running.contains_key(&id.0)
+                || served_epoch(config, status, id.0).is_none()
+            {
+                continue;
+            }
+            // After an update of the package, this is still the program of the service.
+            let mut command = Command::new("/proc/self/exe");
+            command
+                .args(["replaced", "tidy", "--volume", &id.0.to_string(), "--config"])
+                .arg(config_file);
+            let path = path.clone();
+            let thread = thread::Builder::new()
+                .name("restores".to_owned())
+                .spawn(move || tidy(&path, command))?;
+            self.running.insert(id.0, thread);
+        }
+        Ok(())
+    }
+}
+
+/// Runs in a thread, because the volume's storage may hang.
+fn tidy(volume: &Path, mut command: Command) -> CommandResult {
+    // The command names a record that cannot be read, and tidies the others.
+    if needs_tidying(volume).unwrap_or(true) && !command.status()?.success() {
+        bail!("the lines before this one say why");
+    }
+    Ok(())
+}

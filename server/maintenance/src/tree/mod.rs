@@ -1,0 +1,7 @@
+//! Walks, copies and removes trees of clients as root: by descriptors, at any depth, and without following a link.
+
+pub mod content;
+pub mod copy;
+pub mod removal;
+pub mod streams;
+pub mod walk;
