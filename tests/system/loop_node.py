@@ -33,6 +33,7 @@ class LoopNode:
         self.log = cluster.log(NODE)
         self.port = cluster.hosts.smb_port
         self.image = cluster.directory / "image"
+        self.mount_options = "loop"
         run("truncate", "--size", image_bytes, self.image)
         run(f"mkfs.{file_system}", "-q", self.image)
         self.mount()
@@ -55,7 +56,7 @@ class LoopNode:
         return self.cluster.run(NODE, *words, stderr=subprocess.STDOUT, **options)
 
     def mount(self) -> None:
-        run("mount", "-o", "loop", self.image, self.volume)
+        run("mount", "-o", self.mount_options, self.image, self.volume)
 
     def unmount(self) -> None:
         # `Path.is_mount` needs a file system that answers.

@@ -23,6 +23,7 @@ from .file_changes import (
 )
 from .loop_node import IN_SUBVOLUME, NODE
 from .processes import run
+from .restores import undo
 
 pytestmark = pytest.mark.root
 
@@ -107,12 +108,10 @@ def test_an_overwritten_share_is_restored_from_a_snapshot(new_loop_node, share):
     assert refusal.returncode == 1 and "share deny data" in refusal.stdout
     node.command("share", "deny", "data", "Authenticated Users")
     refused(lambda: open_file(client, "late"), STATUS_ACCESS_DENIED)
-    undo = node.command("snapshot", "restore", snapshot, "data", "--yes").split("snapshot ")[1].split(".\n")[0]
+    node.command("snapshot", "restore", snapshot, "data", "--yes")
     node.command("share", "revoke", "data", "--all")
     assert differences(expected, describe_tree(client)) == []
     create_old_file(client, "afterwards")
 
-    node.command("share", "deny", "data", "Everyone")
-    node.command("snapshot", "restore", undo, "data", "--yes")
-    node.command("share", "revoke", "data", "--all")
+    undo(node)
     assert differences(encrypted, describe_tree(client)) == []
