@@ -159,16 +159,9 @@ impl Repository {
     ) -> anyhow::Result<Finished> {
         let snapshots = self.snapshots()?;
         let files = &snapshots.files_of_copy(copy)?.id;
-        let options = [
-            "restore",
-            files,
-            "--json",
-            "--no-lock",
-            "--sparse",
-            "--overwrite=if-changed",
-            "--target",
-        ];
-        let mut restore = self.restic.command(&options)?.arg(into);
+        let options =
+            ["restore", files, "--json", "--no-lock", "--sparse", "--overwrite=if-changed"];
+        let mut restore = self.restic.command(&options)?.arg("--target").arg(into);
         if paths.iter().any(|path| !path.is_empty()) {
             restore = restore
                 .arg("--include-file=/dev/stdin")
