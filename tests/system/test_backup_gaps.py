@@ -34,9 +34,8 @@ def backup(new_loop_node, program, tmp_path_factory, request):
 def rot(image, mount, content):
     """Changes the block of the image that begins with `content`, behind the back of its file system."""
     run("sync", "--file-system", mount)
-    device = run("findmnt", "--noheadings", "--output", "SOURCE", mount).strip()
     offset = image.read_bytes().index(content[:4096])
-    with open(device, "r+b") as disk:
+    with image.open("r+b") as disk:
         disk.seek(offset)
         disk.write(bytes(4096))
         os.fsync(disk.fileno())

@@ -161,17 +161,20 @@ impl<'a> ResticWriter<'a> {
         std::fs::create_dir(&self.scratch).context("the volume has no room for the sample")?;
         let paths: Vec<String> = probes.iter().map(|probe| probe.path.clone()).collect();
         let restored = self.repository.restore(copy, &paths, &self.scratch)?;
-        self.require_intact(&restored, restored.status.code().is_some())?;
+        self.require_intact(&restored, !errors_of_entries(&restored).is_empty())?;
         Ok(digests(&self.scratch, probes)?)
     }
 }
 
-/// The entries of which restic has complained.
-fn unreadable_entries(finished: &Finished, tree: &SourceTree) -> anyhow::Result<Vec<Gap>> {
+fn errors_of_entries(finished: &Finished) -> Vec<Value> {
     let messages =
         finished.stderr.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let errors: Vec<Value> =
-        messages.filter(|message| message["message_type"] == "error").collect();
+    messages.filter(|message| message["message_type"] == "error").collect()
+}
+
+/// The entries that restic has left out of a backup.
+fn unreadable_entries(finished: &Finished, tree: &SourceTree) -> anyhow::Result<Vec<Gap>> {
+    let errors = errors_of_entries(finished);
     if errors.is_empty() {
         bail!("restic has left out files without naming them: {}", complaint(finished));
     }
