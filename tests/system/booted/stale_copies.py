@@ -85,7 +85,7 @@ def standby_disk_is_restored(trial: Trial) -> None:
     boot(trial.arbiter, standby)
     finding = "journalctl -b -u holdfast | grep 'older than it has been'"
     wait_until("the helper recognizes the disk", lambda: standby.attempt(finding).status == 0, 60, 2)
-    trial.expect_report(time.monotonic(), "No node can serve volume 1", "its copy is out of date")
+    trial.expect_report(time.monotonic(), "volume 1 is not served", "its copy is out of date")
     assert not serves(standby.address), "the restored disk is served"
     owner.boot()
     trial.expect_service()
