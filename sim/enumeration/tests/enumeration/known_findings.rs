@@ -36,7 +36,7 @@ const KNOWN_FINDINGS: &[KnownFinding] = &[
                 && played
                     .volume
                     .as_ref()
-                    .is_some_and(|it| it.is_generation_due && it.owner.is_none())
+                    .is_some_and(|volume| volume.is_generation_due && volume.server().is_none())
         },
     },
     // Either of two disks that fail at almost the same time may have the last writes, so the log waits for both.

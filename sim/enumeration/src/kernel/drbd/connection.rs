@@ -8,7 +8,6 @@ use crate::faults::Part;
 use crate::helper;
 use crate::kernel::Health;
 use crate::kernel::content::Blocks;
-use crate::server::Server;
 use crate::world::{self, World};
 
 /// `ping-int` and `ping-timeout`.
@@ -155,13 +154,18 @@ impl World {
                 resource.disk = DiskState::UpToDate;
             }
         }
+        let has_recent_snapshot = |world: &mut World| {
+            world.hosts.iter().any(|server| server.disk.is_recent_snapshot)
+                && (0..2).all(|host| world.resource(host).has_disk())
+        };
+        // The snapshot passes for the disk that had the last writes, and so confirms its peer.
+        let confirms_stale_peer = self.oracles.is_data_lost && has_recent_snapshot(self);
         if let Some((source, is_full)) = resync {
             self.start_resync(source, is_full);
         }
         // DRBD copies only the blocks of its bitmap to the snapshot, and the generation is among them.
-        let is_restored = |server: &Server| server.disk.is_recent_snapshot;
-        self.oracles.is_restore_undetectable |=
-            self.hosts.iter().any(is_restored) && (0..2).all(|host| self.resource(host).has_disk());
+        let is_mixed = has_recent_snapshot(self);
+        self.oracles.is_restore_undetectable |= confirms_stale_peer || is_mixed;
         (0..2).for_each(|host| self.write_metadata(host));
         Ok(())
     }

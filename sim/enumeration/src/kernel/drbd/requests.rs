@@ -92,6 +92,9 @@ impl World {
                 // DRBD does not resynchronize a block while it is written. The model may have, from a slower disk.
                 if self.are_talking() && peer_disk != DiskState::Diskless {
                     self.hosts[1 - host].disk.content.apply(request.write);
+                    if disk != DiskState::Diskless {
+                        self.hosts[host].disk.content.apply(request.write);
+                    }
                 }
                 Some(Ok(()))
             }
