@@ -74,7 +74,7 @@ pub struct OmittedSubvolume {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OmissionCause {
     #[error(
-        "the node's user does not own this subvolume, or may not write to its parent: correct that with `chown`"
+        "the node's user does not own this subvolume, or may not read and write the directories above it: correct that with `chown`"
     )]
     ForeignOwner,
     #[error(

@@ -11,7 +11,8 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::volume::{DIRECTORY_MODE, VolumeState, VolumeView, open_beneath};
 use crate::name_rules::{
-    DOCTOR_DIRECTORY, INTERNAL_DIRECTORIES, STAGING_DIRECTORY, is_internal_directory,
+    BTRFS_SNAPSHOT_DIRECTORY, DOCTOR_DIRECTORY, INTERNAL_DIRECTORIES, STAGING_DIRECTORY,
+    is_internal_directory,
 };
 use crate::{DirRef, VfsResult, VolumePath};
 
@@ -32,7 +33,10 @@ impl VolumeState {
                             || self.is_alias_of_internal_directory(name, snapshots))
             }
             // The roots of snapshots contain the server's own directories, too.
-            VolumeView::Snapshots => is_internal_directory(name),
+            VolumeView::Snapshots => {
+                is_internal_directory(name)
+                    || (name == BTRFS_SNAPSHOT_DIRECTORY && dir != self.root_key)
+            }
         }
     }
 

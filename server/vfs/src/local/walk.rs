@@ -55,7 +55,10 @@ impl VolumeState {
                 None => DirRef { key, path: VolumePath::root(), ancestors: Vec::new() },
                 Some(DirRef { path, ancestors, .. }) => DirRef { key, path, ancestors },
             };
-            let Some(part) = parts.next() else { return Ok(here) };
+            let Some(part) = parts.next() else {
+                let exists = !self.is_missing_from_snapshot(fd.as_fd());
+                return exists.then_some(here).ok_or(VfsError::PathNotFound);
+            };
             if self.is_hidden(key, part) {
                 return Err(VfsError::PathNotFound);
             }

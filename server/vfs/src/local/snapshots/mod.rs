@@ -11,7 +11,7 @@ mod provider;
 mod snapper;
 
 use std::collections::BTreeMap;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,10 +22,18 @@ use rustix::io::Errno;
 
 use super::errno::os_error;
 use super::open_error::VolumeOpenError;
+use super::subvolumes::is_placeholder;
 use super::volume::{VolumeState, VolumeView};
 use super::walk::for_each_name;
 use crate::{DirRef, SnapshotPattern, VfsError, VfsResult, VolumePath};
 pub(super) use provider::{SnapshotMethod, provider_for};
+
+impl VolumeState {
+    /// True for the placeholder of a subvolume that a snapshot lacks. A client must not take it for an empty directory.
+    pub(super) fn is_missing_from_snapshot(&self, directory: BorrowedFd<'_>) -> bool {
+        self.view == VolumeView::Snapshots && is_placeholder(directory)
+    }
+}
 
 /// The snapshots of one volume.
 #[derive(Debug)]

@@ -2,11 +2,10 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::fs::{Dir, DirEntry};
 use rustix::io::Errno;
 
 use super::calls::{self, Location, id_of, is_subvolume_root, open_directory};
-use crate::name_rules::{STAGING_DIRECTORY, is_internal_directory};
+use crate::name_rules::is_internal_directory;
 use crate::{OmissionCause, OmittedSubvolume};
 
 /// A subvolume directly within another.
@@ -45,7 +44,6 @@ pub fn directly_within(
             }
             // Another node may just have deleted a snapshot.
             Err(Errno::NOENT) => continue,
-            Err(_) if is_in_staging(enclosing, reference.directory_inode) => continue,
             Err(Errno::ACCESS) => OmissionCause::BelowClosedDirectory,
             Err(Errno::NAMETOOLONG) => OmissionCause::BelowLongPath,
             Err(errno) => OmissionCause::BelowDamage(errno.to_string()),
@@ -53,13 +51,6 @@ pub fn directly_within(
         omitted.push(OmittedSubvolume { path: path.to_owned(), cause });
     }
     Ok(nested)
-}
-
-/// Root keeps subvolumes in directories of the staging directory that the node may not read.
-fn is_in_staging(subvolume: &OwnedFd, inode: u64) -> bool {
-    let entries = open_directory(subvolume, STAGING_DIRECTORY).and_then(Dir::new);
-    let has_inode = |entry: DirEntry| entry.ino() == inode && entry.file_name() != c"..";
-    entries.is_ok_and(|entries| entries.map_while(Result::ok).any(has_inode))
 }
 
 /// The subvolumes with files of clients below a directory.
