@@ -19,7 +19,7 @@ use crate::empty_disk::Disk;
 pub enum FileSystem {
     /// For databases and virtual disks, whose writes are faster there
     Xfs,
-    /// For people's files: with snapshots, scrubs and a copy at another site
+    /// For people's files: with snapshots, scrubs and backups of one moment
     Btrfs,
 }
 

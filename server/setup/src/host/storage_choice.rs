@@ -19,7 +19,7 @@ const SETUP_QUESTION: &str = "Where will the files be? See docs/choose.md.\n  \
     3  on a shared disk, such as a SAN's, that you have formatted\n  \
     4  on shared storage, such as CephFS or NFS, that every server has mounted\n\
     Number";
-const FILE_SYSTEM_QUESTION: &str = "btrfs suits people's files: it has snapshots, scrubs and a copy at another site. XFS \
+const FILE_SYSTEM_QUESTION: &str = "btrfs suits people's files: it has snapshots, scrubs and backups of one moment. XFS \
     suits databases and virtual disks: their writes are two to three times as fast there.\nFile system";
 
 #[derive(Args, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
