@@ -96,24 +96,6 @@ def test_the_recovery_key_changes_only_on_request(backup):
     assert "A new recovery key" in set_again("--recovery-key", node.directory / "third.key", "--yes").stdout
 
 
-def test_the_size_of_a_copy_follows_the_change(backup):
-    data, rows = backup.node.volume / "data", []
-    for count in (2_000, 20_000):
-        files = [data / f"{number // 100}/{number}" for number in range(count)]
-        for file in files:
-            file.parent.mkdir(exist_ok=True)
-            file.write_bytes(os.urandom(16 << 10))
-        full = backup.copy("--full")
-        for file in files[::100]:
-            file.write_bytes(os.urandom(16 << 10))
-        rows.append((count, full, backup.copy()))
-    for count, (full_bytes, full_seconds), (sent, seconds) in rows:
-        print(f"{count} files: all {full_bytes / 2**20:.1f} MiB in {full_seconds} s;", end=" ")
-        print(f"1 % changed {sent / 2**20:.2f} MiB in {seconds} s")
-        assert sent < 0.02 * full_bytes
-    assert len(backup.snapshots()) == 2
-
-
 def crc32c(data):
     crc = 0
     for byte in data:

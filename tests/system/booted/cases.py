@@ -13,6 +13,7 @@ from . import (
     life_cycle,
     offsite,
     outages,
+    restic,
     stale_copies,
     transitions,
     two_volumes,
@@ -156,6 +157,8 @@ CASES = [
     Case("share", "is restored", "serving", BTRFS, offsite.share_is_overwritten_and_servers_are_destroyed),
     Case("backup", "is interrupted", "moving", BTRFS, offsite.copy_is_interrupted_by_failovers),
     Case("backup", "is overdue", "serving", BTRFS, offsite.overdue_copy_is_reported),
+    Case("first backup", "is interrupted", "to S3", BTRFS, restic.first_backup_to_s3),
+    Case("first backup", "is interrupted", "by SFTP", BTRFS, restic.first_backup_by_sftp),
 
     Case("volume", "fails over", "in each way", DRBD, failovers.each_kind),
     Case("volume", "fails over", "in each way", ISCSI, failovers.each_kind, LONG_JOURNAL),

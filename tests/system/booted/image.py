@@ -9,7 +9,7 @@ from pathlib import Path
 SUITE = "trixie"
 PACKAGES = (
     "systemd-sysv udev dbus kmod ifupdown iproute2 procps psmisc socat dmsetup e2fsprogs xfsprogs "
-    "age btrfs-progs dma drbd-utils open-iscsi openssh-server tgt user-mode-linux"
+    "age btrfs-progs dma drbd-utils open-iscsi openssh-server restic tgt user-mode-linux"
 ).split()
 # Only the image for RBD has these, because they take long to install.
 RBD_PACKAGES = ("ceph-common", "jq")

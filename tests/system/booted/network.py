@@ -100,15 +100,21 @@ def block_port(number: int, tcp_port: int) -> None:
     drop(f"{interface} {Network.LAN.port(number)} tcp {end} {tcp_port}" for interface, end in ends)
 
 
+def block_service(tcp_port: int) -> None:
+    """Cuts all hosts off from a port of another host or of the test itself, until `unblock_ports`."""
+    timeline.info("port %d is blocked", tcp_port)
+    drop([f"tcp dport {tcp_port}"], hook="prerouting")
+
+
 def block_incoming(number: int, tcp_port: int) -> None:
     """As the host's own firewall would: its own connections pass."""
     timeline.info("host%d accepts no connections at port %d", number, tcp_port)
     drop([f"oifname {Network.LAN.port(number)} tcp dport {tcp_port}"])
 
 
-def drop(conditions: Iterable[str]) -> None:
+def drop(conditions: Iterable[str], hook: str = "forward") -> None:
     rules = "\n".join(f"{condition} drop" for condition in conditions)
-    table = f"table bridge faults {{\nchain forward {{\ntype filter hook forward priority 0\n{rules}\n}}\n}}\n"
+    table = f"table bridge faults {{\nchain {hook} {{\ntype filter hook {hook} priority 0\n{rules}\n}}\n}}\n"
     subprocess.run(["nft", "--file", "-"], input=table, text=True, check=True)
 
 

@@ -1,4 +1,4 @@
-"""The copy at another site, and both ways back, by the commands of the manual."""
+"""The backup by `btrfs send`, and both ways back, by the commands of the manual."""
 
 import re
 import time
@@ -13,7 +13,7 @@ from .installation import install_package, join_command, prepare_member, setup_c
 from .site import MOUNT_POINT, STORAGE_NUMBER
 from .trial import Trial
 
-PAGE = "offsite-backup.md"
+PAGE = "backup-by-send.md"
 COPIES = "/srv/backup/files"
 # Stands before the real program at the other site. A stream stops after its first MiB while the file exists.
 STALLING_BTRFS = b"""#!/bin/sh
@@ -38,7 +38,7 @@ def copies(other: Host) -> list[str]:
 
 
 def share_is_overwritten_and_servers_are_destroyed(trial: Trial) -> None:
-    site, owner = trial.site, trial.owner
+    owner = trial.owner
     other = set_backup_up(trial)
     with connected() as client:
         create_tree(client)
@@ -55,8 +55,21 @@ def share_is_overwritten_and_servers_are_destroyed(trial: Trial) -> None:
     with connected() as client:
         trial.check(not (found := differences(expected, describe_tree(client))), f"after the snapshot: {found}")
 
-    # `ask` keeps the key out of the timeline.
-    recovery_key = owner.ask("cat /root/recovery.key").output
+    owner = replace_all_hosts(trial, owner, "/root/recovery.key")
+    owner.run(f"mkdir -p /root/.ssh; ssh-keyscan {other.address} >/root/.ssh/known_hosts 2>/dev/null")
+    commands = restore_commands(trial, PAGE)
+    refusal = owner.attempt(commands.splitlines()[0]).output
+    other.run(trial.release.block(PAGE, "backup lend").replace("KEY", refusal.split()[-1]))
+    BackgroundCommand(owner, commands.splitlines()[1]).interrupt_at("Fetching /projects")
+    owner.run(commands)
+    expect_tree(trial, owner, expected)
+
+
+def replace_all_hosts(trial: Trial, owner: Host, *kept_files: str) -> Host:
+    """Returns the owner in a new cluster, which has got the files that the administrator keeps in a safe."""
+    site = trial.site
+    # `ask` keeps the secrets out of the timeline.
+    safe = {path: owner.ask(f"cat {path}").output for path in kept_files}
     for host in site.members:
         host.destroy()
     for host in site.members:
@@ -68,14 +81,17 @@ def share_is_overwritten_and_servers_are_destroyed(trial: Trial) -> None:
     for host in site.members[1:]:
         host.run(join_command(output, host))
     owner, _ = site.roles()
-    owner.write_file("/root/recovery.key", f"{recovery_key}\n".encode(), "600")
-    key = owner.run(f"""ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
-        ssh-keyscan {other.address} >/root/.ssh/known_hosts 2>/dev/null; cat /root/.ssh/id_ed25519.pub""")
-    other.run("cat >>/root/.ssh/authorized_keys", f"{key}\n".encode())
-    commands = trial.release.block(PAGE, "backup restore")
-    commands = re.sub(r"^(holdfast (backup restore|cluster import).*)", r"\1 --yes", commands, flags=re.MULTILINE)
-    BackgroundCommand(owner, commands.splitlines()[1]).interrupt_at("Fetching /projects")
-    owner.run(commands)
+    for path, text in safe.items():
+        owner.write_file(path, f"{text}\n".encode(), "600")
+    return owner
+
+
+def restore_commands(trial: Trial, page: str) -> str:
+    commands = trial.release.block(page, "backup restore")
+    return re.sub(r"^(holdfast (backup restore|cluster import).*)", r"\1 --yes", commands, flags=re.MULTILINE)
+
+
+def expect_tree(trial: Trial, owner: Host, expected: dict) -> None:
     wait_until("the floating address serves", serves, 60)
     with connected() as client:
         trial.check(not (found := differences(expected, describe_tree(client))), f"on the new hosts: {found}")
@@ -103,7 +119,7 @@ def copy_is_interrupted_by_failovers(trial: Trial) -> None:
         other.run("rm /run/stall")
         newest = f"sha256sum <$(ls -d {COPIES}/2* | tail -1)/files/projects/large | grep {digest.split()[0]}"
         wait_until("the next owner completes the copy", lambda line=newest: other.succeeds(line), 90, 2)
-        trial.check(int(standby.run(f"ls -d {MOUNT_POINT}/.holdfast/backup/*-* | wc -l")) <= 4, "snapshots pile up")
+        trial.check(int(standby.run(f"ls -d {MOUNT_POINT}/.holdfast/backup/*-* | wc -l")) <= 5, "snapshots pile up")
     owner.boot()
     standby.run(f"holdfast backup stop; rm {MOUNT_POINT}/projects/large")
 
