@@ -12,7 +12,7 @@ from .backups import SECRET, ResticBackup, start_append_only_rest, start_s3
 from .file_changes import create_tree, describe_tree, differences
 from .loop_node import IN_SUBVOLUME, NODE
 from .other_site import OtherSite
-from .processes import run
+from .processes import run, spawn
 from .waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
@@ -165,3 +165,24 @@ def test_what_would_leak_or_fail_is_refused(backup):
     environment = os.environ | {"PATH": f"{node.directory}:{os.environ['PATH']}"}
     said = node.attempt("backup", "set", backup.target, *options, env=environment).stdout
     assert "0.17 or later" in said and "github.com/restic" in said
+
+
+def test_the_lock_of_a_host_that_is_not_fenced_stays(exits, backup):
+    backup.set_up("--keep-days", "3")
+    for days in range(3):
+        copy_at(backup, days)
+    password = f"grep AGE-SECRET-KEY {backup.recovery_key}"
+    line = ["restic", "--no-cache", "--repo", backup.repository, "--password-command", password, "backup", "--stdin"]
+    as_other_host = ["unshare", "--uts", "sh", "-c", 'hostname other; exec "$@"', "-"]
+    lost = spawn(exits, [*as_other_host, *line], stdin=subprocess.PIPE)
+    until("the other host has its lock", lambda: list(backup.repository.glob("locks/" + "?" * 64)))
+    lost.kill()
+    copy_at(backup, 3)
+    assert len(backup.copies()) == 4 and len(list(backup.repository.glob("locks/*"))) == 1
+    for days in (4, 5):
+        line = backup.node.cluster.command_line(NODE, "backup", "run", *backup.state)
+        subprocess.run(["faketime", "-m", "--exclude-monotonic", f"+{days} days", *line])
+    assert "locked by the host other" in backup.findings()
+    backup.restic("unlock", "--remove-all")
+    copy_at(backup, 5)
+    assert len(backup.copies()) == 4
