@@ -68,10 +68,11 @@ impl Staging<'_> {
         }
         let staged = stat_entry(&new, name)?
             .with_context(|| format!("{} cannot be restored", shown(source)))?;
+        let modified = (staged.st_mtime, staged.st_mtime_nsec as i64);
         let may_replace = destination.first_missing.is_none();
         Ok(RestorePlan {
             path: top.clone(),
-            swap: Swap::Entry { staging, inode: staged.st_ino, may_replace },
+            swap: Swap::Entry { staging, inode: staged.st_ino, modified, may_replace },
         })
     }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rustix::fs::RenameFlags;
+use rustix::fs::{AtFlags, RenameFlags, Timespec, Timestamps, UTIME_OMIT};
 use rustix::io::Errno;
 
 use super::RestorePhase::{Abandoned, Done, Emptying, Filling, Staging};
@@ -158,10 +158,12 @@ impl Commit<'_> {
     }
 
     fn move_forward(&mut self) -> VfsResult<()> {
-        if let Swap::Entry { staging, inode, may_replace } = &self.plan.swap {
+        if let Swap::Entry { staging, inode, modified, may_replace } = &self.plan.swap {
             let (parent, name) = self.entry();
             let site = Site::open(self.volume.root(), parent, staging)?;
-            return site.swap_entry(name, *inode, *may_replace).map_err(at(&self.plan.path));
+            site.swap_entry(name, *inode, *may_replace).map_err(at(&self.plan.path))?;
+            reset_write_time(&site.live, name, *modified);
+            return Ok(());
         }
         if self.phase == Emptying {
             self.for_each_refill(|refill, site| {
@@ -246,7 +248,7 @@ impl Site {
         if !is_staged {
             return present.filter(|present| present.st_ino == inode).map(drop).ok_or(Errno::NOENT);
         }
-        if present.is_some() {
+        if let Some(present) = present {
             if !may_replace {
                 return Err(Errno::EXIST);
             }
@@ -262,10 +264,35 @@ impl Site {
                 Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
                     move_to_free_name(&self.live, &self.old, name)?
                 }
-                exchanged => return exchanged,
+                Err(errno) => return Err(errno),
+                Ok(()) => {
+                    reset_write_time(
+                        &self.new,
+                        name,
+                        (present.st_mtime, present.st_mtime_nsec as i64),
+                    );
+                    return Ok(());
+                }
             }
         }
         move_to_free_name(&self.new, &self.live, name)
+    }
+}
+
+/// XFS counts the exchange of a directory as a write to it. An error is only logged, because the entry has its new name.
+fn reset_write_time(directory: &OwnedFd, name: &str, (tv_sec, tv_nsec): (i64, i64)) {
+    let times = Timestamps {
+        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        last_modification: Timespec { tv_sec, tv_nsec },
+    };
+    let reset = stat_entry(directory, name).and_then(|stat| match stat {
+        Some(stat) if (stat.st_mtime, stat.st_mtime_nsec as i64) != (tv_sec, tv_nsec) => {
+            rustix::fs::utimensat(directory, &*encode_name(name), &times, AtFlags::SYMLINK_NOFOLLOW)
+        }
+        _ => Ok(()),
+    });
+    if let Err(errno) = reset {
+        tracing::warn!(name, %errno, "a restored or replaced directory has the time of its restore");
     }
 }
 

@@ -37,7 +37,7 @@ pub struct RestorePlan {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Swap {
     /// One staged entry gets the name. After an exchange, the replaced entry is among the [`NEW_FILES`].
-    Entry { staging: String, inode: u64, may_replace: bool },
+    Entry { staging: String, inode: u64, modified: (i64, i64), may_replace: bool },
     /// Directories stay, and get other content. Parents come first.
     Contents(Vec<Refill>),
 }
