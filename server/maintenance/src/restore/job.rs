@@ -13,7 +13,7 @@ use holdfast_host::random::HostRandom;
 use holdfast_system::schedule;
 use holdfast_terminal::CommandResult;
 use holdfast_vfs::RestoreId;
-use holdfast_vfs::local::restore::{RestoreDirectory, open_directory};
+use holdfast_vfs::local::restore::{RestoreDirectory, open_directory, stat_entry};
 use holdfast_vfs::name_rules::{RESTORES_DIRECTORY, STAGING_DIRECTORY};
 use rustix::fs::{AtFlags, Mode};
 use rustix::io::Errno;
@@ -137,9 +137,17 @@ impl Job {
         let below = format!("{}/{WORK_DIRECTORY}/{part}", RestoreDirectory::path(self.id));
         let path = join(subvolume, &below);
         let create = || {
-            Owner::of(&self.directory)?.ensure_directory(open_directory(root, subvolume)?, &below)
+            let top = File::from(open_directory(root, subvolume)?);
+            let modified = top.metadata()?.modified()?;
+            let has_staging = stat_entry(&top, STAGING_DIRECTORY)?.is_some();
+            let staging = Owner::of(&self.directory)?.ensure_directory(&top, &below)?;
+            // Clients do not see the staging directory, so its creation is no change for them.
+            if !has_staging {
+                top.set_modified(modified)?;
+            }
+            io::Result::Ok(staging)
         };
-        Ok((create().map_err(|errno| in_path(&path, errno))?, path))
+        Ok((create().map_err(|error| in_path(&path, error))?, path))
     }
 
     /// Removes everything but the record, the plan and the kept files.

@@ -134,7 +134,20 @@ pub fn for_each_object(
 }
 
 pub fn in_path(path: &str, error: impl Into<io::Error>) -> anyhow::Error {
-    anyhow!("{}: {}", shown(path), error.into())
+    let error = error.into();
+    let remedy = match Errno::from_io_error(&error) {
+        Some(Errno::NOSPC) => {
+            ". Enlarge the volume, or delete snapshots or what `holdfast replaced list` shows"
+        }
+        Some(Errno::TOOBIG) => {
+            ". It has more streams and extended attributes than Linux can list. Restore the entries beside it one by one"
+        }
+        Some(Errno::IO) => {
+            ". If it is damaged, choose another snapshot or backup, or restore the entries beside it one by one"
+        }
+        _ => "",
+    };
+    anyhow!("{}: {error}{remedy}", shown(path))
 }
 
 /// A path for a message.
