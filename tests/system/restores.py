@@ -8,7 +8,7 @@ from pathlib import Path
 from smbprotocol.open import CreateDisposition, CreateOptions
 
 from .file_changes import PLAIN
-from .loop_node import LoopNode
+from .loop_node import SHARE, LoopNode
 from .processes import run
 from .waiting import until
 
@@ -24,15 +24,30 @@ mv "$HOLDFAST_SNAPSHOT_PATH.new" "$HOLDFAST_SNAPSHOT_PATH"
 """
 
 
+def has_xfs_quotas() -> bool:
+    """Valid once the kernel has mounted an XFS."""
+    return Path("/proc/fs/xfs/xqm").exists()
+
+
+def limit_of(share: Path) -> int | None:
+    """The quota that the file system enforces."""
+    if run("stat", "-f", "-c", "%T", share).strip() == "xfs":
+        return os.statvfs(share).f_blocks * os.statvfs(share).f_frsize if has_xfs_quotas() else None
+    return int(run("btrfs", "qgroup", "show", "--raw", "-rf", share).split()[-2])
+
+
 def create_on_xfs(node: LoopNode, *share_options: str) -> LoopNode:
-    """With project quotas, and with snapshots of the directory `data`."""
-    node.unmount()
-    node.mount_options = "loop,prjquota"
-    node.mount()
+    """With snapshots of the directory `data`, which is a project. That has a quota if the kernel supports them."""
+    if has_xfs_quotas():
+        node.unmount()
+        node.mount_options = "loop,prjquota"
+        node.mount()
     command = node.cluster.script("snapshot", COPYING_SNAPSHOTS)
     node.cluster.initialize(settings=f'snapshots = ".snapshots/%Y%m%d%H%M%S"\nsnapshot_command = ["{command}"]')
     node.start()
-    node.cluster.add_share(*share_options)
+    node.cluster.add_share(*share_options, name=SHARE)
+    if not has_xfs_quotas():
+        run("xfs_io", "-c", "chproj 7", "-c", "chattr +P", node.volume / "data")
     return node
 
 
@@ -109,5 +124,6 @@ def assert_refused(node: LoopNode, snapshot: str, *words, cause: str) -> str:
     refusal = node.attempt("restore", "data", *words, "--snapshot", snapshot, "--yes")
     assert refusal.returncode == 1 and "no file was changed" in refusal.stdout, refusal.stdout
     assert cause in refusal.stdout, refusal.stdout
-    assert listing() == before and replaced(node) == kept and leftovers(node) == []
+    assert listing() == before
+    assert replaced(node) == kept and leftovers(node) == []
     return refusal.stdout

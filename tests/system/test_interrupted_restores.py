@@ -9,7 +9,7 @@ import time
 import pytest
 
 from .file_changes import list_directory
-from .loop_node import IMAGE_BYTES, IN_SUBVOLUME, NODE, LoopNode
+from .loop_node import IMAGE_BYTES, IN_SUBVOLUME, NODE, SHARE, LoopNode
 from .processes import run
 from .restores import (
     DIRECTORY,
@@ -18,6 +18,7 @@ from .restores import (
     create_on_xfs,
     fill,
     leftovers,
+    limit_of,
     read,
     replaced,
     restore,
@@ -25,7 +26,6 @@ from .restores import (
     tidy,
     undo,
 )
-from .test_restores import limit_of
 from .waiting import PATIENCE_SECONDS, until
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
@@ -94,7 +94,7 @@ def cut_power(node: LoopNode) -> None:
 def test_the_power_is_cut_at_each_step_of_the_node(new_loop_node, file_system, path):
     node = new_loop_node(file_system)
     create_on_xfs(node, *IN_SUBVOLUME) if file_system == "xfs" else node.create_with_share(*IN_SUBVOLUME)
-    snapshot, cuts = prepare(node), 0
+    snapshot, cuts, limit = prepare(node), 0, limit_of(node.volume / "data")
     for call in ("renameat", "renameat2", "fsync"):
         for number in itertools.count(1):
             damage(node)
@@ -111,7 +111,7 @@ def test_the_power_is_cut_at_each_step_of_the_node(new_loop_node, file_system, p
             assert seen in (DAMAGED, restored_state(path)), (call, number)
             tidy(node)
             assert contents(node.volume / "data") == seen and leftovers(node) == []
-            assert limit_of(node.volume / "data") == 100 << 20
+            assert limit_of(node.volume / "data") == limit
             if seen != DAMAGED:
                 undo(node)
                 assert contents(node.volume / "data") == DAMAGED
@@ -121,9 +121,9 @@ def test_the_power_is_cut_at_each_step_of_the_node(new_loop_node, file_system, p
 def test_another_node_finishes_a_restore_and_its_clients_wait_for_that(new_cluster):
     node = LoopNode(new_cluster(), "btrfs", IMAGE_BYTES)
     node.cluster.create()
-    node.cluster.add_share(*IN_SUBVOLUME)
+    node.cluster.add_share(*IN_SUBVOLUME, name=SHARE)
     snapshot = prepare(node)
-    client = node.cluster.client(2)
+    client = node.cluster.client(2, share=SHARE)
     held = client.open(r"folder\a", persistent=False, durable=False)
     assert_refused(node, snapshot, cause="data/folder/a")
     held.close()

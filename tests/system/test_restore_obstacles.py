@@ -158,7 +158,7 @@ def test_a_snapshot_that_cannot_be_read_is_refused(node):
     (node.volume / "data/streams").touch()
     for number in range(300):
         os.setxattr(node.volume / "data/streams", f"user.{number:0240}", b"")
-    assert_refused(node, take_snapshot(node), cause='"data/streams"')
+    assert_refused(node, take_snapshot(node), cause="more streams and extended attributes than Linux can list")
 
 
 @pytest.mark.slow

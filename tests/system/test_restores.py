@@ -12,7 +12,7 @@ from smbprotocol.change_notify import FileAction
 from .backups import ResticBackup
 from .cluster import USER
 from .file_changes import PLAIN, create_tree, describe_tree, differences, encrypt_tree, list_directory, open_file
-from .loop_node import IN_SUBVOLUME, NODE, LoopNode
+from .loop_node import IN_SUBVOLUME, NODE, SHARE, LoopNode
 from .processes import run
 from .restores import (
     DIRECTORY,
@@ -21,7 +21,9 @@ from .restores import (
     contents,
     create_on_xfs,
     fill,
+    has_xfs_quotas,
     leftovers,
+    limit_of,
     read,
     replaced,
     restore,
@@ -51,7 +53,7 @@ def create_as_ordinary_user(node: LoopNode) -> LoopNode:
     account = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--pdeathsig", "KILL")
     node.cluster.start(NODE, wrapper=account)
     until("the node serves", lambda: ", serving," in node.attempt("status").stdout)
-    node.cluster.add_share(*IN_SUBVOLUME)
+    node.cluster.add_share(*IN_SUBVOLUME, name=SHARE)
     return node
 
 
@@ -192,16 +194,27 @@ def test_home_directories_and_nested_shares_keep_their_connections(node):
     assert read(node.client("inner"), "file") == b"old" and limit_of(data / "x/inner") == 30 << 20
 
 
-def limit_of(share) -> int:
-    if run("stat", "-f", "-c", "%T", share).strip() == "xfs":
-        return os.statvfs(share).f_blocks * os.statvfs(share).f_frsize
-    return int(run("btrfs", "qgroup", "show", "--raw", "-rf", share).split()[-2])
+@pytest.mark.slow
+def test_restored_files_join_the_project_of_their_share_and_replaced_ones_leave_it(new_loop_node):
+    def projects(top):
+        return {line.split()[0] for line in run("lsattr", "-Rp", top).splitlines() if line.strip()[:1].isdigit()}
+
+    node = create_on_xfs(new_loop_node("xfs"), *IN_SUBVOLUME)
+    data = node.volume / "data"
+    fill(data / "folder/deep", ["file"], "old")
+    (project,) = projects(data)
+    snapshot = snapshot_of(node)
+    for path in (["folder"], []):
+        restore(node, snapshot, *path)
+        assert project != "0" and projects(data) == {project} and projects(node.volume / ".holdfast/restores") == {"0"}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", ["btrfs", "xfs", "btrfs-volume"])
 def test_a_share_at_its_limit_restores_and_the_replaced_files_do_not_count(new_loop_node, layout):
     node = new_loop_node(layout.removesuffix("-volume"), 1 << 30)
+    if layout == "xfs" and not has_xfs_quotas():
+        pytest.skip("this kernel's XFS has no quotas")
     options = (*IN_SUBVOLUME[: 0 if layout == "btrfs-volume" else 3], "--size-limit", "40MiB")
     create_on_xfs(node, *options) if layout == "xfs" else node.create_with_share(*options)
     data = node.volume if layout == "btrfs-volume" else node.volume / "data"
