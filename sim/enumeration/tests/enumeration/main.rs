@@ -95,6 +95,8 @@ fn rare_pairs_violate_no_oracle() {
         "drbd stopping+31 standby-data-disk:stops write+1 owner-data-disk:returns-older",
         // A copy that is long behind is not awaited when the server's disk fails.
         "drbd serving+0 owner-data-disk:returns-invalidated repair+2 standby-data-disk:stops",
+        // A copy that has stayed connected while its node was replaced gets a mark at once.
+        "drbd serving+0 standby-log-disk:returns-empty repair+1 standby-data-disk:returns-minute-old",
         // An owner that writes nothing gives a failed disk up.
         "shared-disk serving+0 volume:is-full rest owner-storage-path:stops",
     ] {

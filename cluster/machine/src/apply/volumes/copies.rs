@@ -84,7 +84,9 @@ impl MovingVolume {
             return;
         };
         // A copy that is connected already has stayed so while the host's node was replaced.
-        if !is_founder && !host.report.is_confirmed_by_peer {
+        if host.report.is_confirmed_by_peer {
+            host.progress = progress;
+        } else if !is_founder {
             (host.copy, host.progress) = (CopyStatus::Rejected, progress);
         }
     }
