@@ -1,4 +1,4 @@
-"""A backup of a volume on CephFS: one of the three hosts makes it, from a snapshot, and a folder is restored from it. Takes root."""
+"""One of three hosts backs CephFS up from a snapshot, and restores a folder. Takes root."""
 
 import json
 import shutil

@@ -103,7 +103,7 @@ def test_restic_itself_opens_a_copy_that_has_no_secret(exits, backup):
     backup.copy()
     files = json.loads(backup.restic("snapshots", "--json", "--host", "holdfast"))[0]["id"]
     listing = backup.restic("ls", files).splitlines()
-    assert "/data/tree/old" in listing and not [line for line in listing if "/.holdfast/" in line]
+    assert "/data/tree/old" in listing and not [line for line in listing if line.startswith("/.holdfast/")]
     places = [backup.node.cluster.data_directory(NODE), backup.node.log, backup.state[1]]
     assert subprocess.run(["grep", "-rqF", "--devices=skip", SECRET, *places]).returncode == 1
 

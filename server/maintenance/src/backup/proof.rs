@@ -24,12 +24,12 @@ pub fn prove(
     tree: &SourceTree,
 ) -> anyhow::Result<u64> {
     let root = File::open(&tree.root)?;
-    let mut budget = target.probe_bytes_max();
+    let mut budget = target.sample_bytes_max()?;
     let mut probes = Vec::new();
     let mut expected = Vec::new();
     for file in &tree.survey.sample {
         let length = file.status.st_size.unsigned_abs();
-        if length > budget || tree.survey.gaps.iter().any(|gap| gap.overlaps(&file.path)) {
+        if length >= budget || tree.survey.gaps.iter().any(|gap| gap.overlaps(&file.path)) {
             continue;
         }
         let block = HostRandom.next_u64() % length.div_ceil(BLOCK_BYTES).max(1);

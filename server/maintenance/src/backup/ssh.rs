@@ -96,33 +96,49 @@ impl RemoteHost {
 
     /// Returns the output of a command.
     pub fn call(&self, line: &str, input: &[u8]) -> anyhow::Result<Vec<u8>> {
-        let reply = self.start(line, Stdio::piped(), Stdio::piped())?.exchange(input);
-        reply.map_err(|error| match explain_host_key(&error.to_string()) {
-            Some(explanation) => anyhow!("{}: {explanation}", self.destination),
-            None => error.into(),
-        })
+        self.start(line, Stdio::piped(), Stdio::piped())?
+            .exchange(input)
+            .map_err(|error| self.explain(error))
+    }
+
+    /// Opens and closes a session of SFTP, because restic can end before it has passed ssh's complaint on.
+    pub fn try_sftp(&self) -> CommandResult {
+        let ssh = Program::confined("ssh", "openssh-client", &[])?.args(self.sftp_arguments());
+        let session = ssh.current_dir(&self.directory).spawn(
+            &self.destination,
+            Stdio::null(),
+            Stdio::null(),
+        )?;
+        session.finish().map_err(|error| self.explain(error))
+    }
+
+    fn sftp_arguments(&self) -> impl Iterator<Item = &str> {
+        self.arguments().chain(["-s", "--", &self.destination, "sftp"])
+    }
+
+    /// ssh takes fifteen lines to say that a key has changed, and advises to edit a file.
+    fn explain(&self, error: io::Error) -> anyhow::Error {
+        if !error.to_string().contains("Host key verification failed") {
+            return error.into();
+        }
+        anyhow!(
+            "{}: the host's key is unknown or has changed. If the host was installed anew, confirm its key by `holdfast backup \
+             set`, or for a restoration by logging on once with ssh. Otherwise another host poses as the target",
+            self.destination
+        )
     }
 
     /// The command by which restic reaches this host. ssh must end with restic, because it keeps the volume busy.
     pub fn sftp_command(&self) -> String {
         let directory = self.directory.to_string_lossy();
         let start = ["setpriv", "--pdeathsig", "KILL", "env", "--chdir", &directory, "ssh"];
-        let words = start.into_iter().chain(self.arguments()).chain([
-            "-s",
-            "--",
-            &self.destination,
-            "sftp",
-        ]);
-        words.map(shell_quote).collect::<Vec<_>>().join(" ")
+        start
+            .into_iter()
+            .chain(self.sftp_arguments())
+            .map(shell_quote)
+            .collect::<Vec<_>>()
+            .join(" ")
     }
-}
-
-/// ssh says this in fifteen lines, and advises to edit a file.
-pub fn explain_host_key(complaint: &str) -> Option<&'static str> {
-    complaint.contains("Host key verification failed").then_some(
-        "the host's key is unknown or has changed. If the host was installed anew, confirm its key by `holdfast backup set`, \
-         or for a restoration by logging on once with ssh. Otherwise another host poses as the target",
-    )
 }
 
 /// Creates the key `name` in `directory` if it is missing, and returns its public half in Base64.

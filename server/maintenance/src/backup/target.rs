@@ -26,8 +26,8 @@ pub trait CopyWriter {
         description: &mut Description,
     ) -> anyhow::Result<CopySummary>;
 
-    /// The longest file that can be read back.
-    fn probe_bytes_max(&self) -> u64;
+    /// What the files of a sample must stay below, together.
+    fn sample_bytes_max(&self) -> anyhow::Result<u64>;
 
     /// Reads parts of the copy that was just stored.
     fn read_back(&self, copy: &CopySummary, probes: &[Probe]) -> anyhow::Result<Vec<FileDigest>>;

@@ -25,7 +25,10 @@ pub fn restic_of_cluster(
     let password = Zeroizing::new(String::from_utf8_lossy(&password).into_owned());
     let mut restic = Restic::new(address, &settings.access, password, context.state)?;
     if let Some(destination) = address.sftp_destination()? {
-        let command = RemoteHost::for_cluster(&destination, &directory.path).sftp_command();
+        let command = restic
+            .sftp_host
+            .insert(RemoteHost::for_cluster(&destination, &directory.path))
+            .sftp_command();
         // restic reads the option as a line of CSV.
         let option = format!("--option=\"sftp.command={}\"", command.replace('"', "\"\""));
         restic.options.push(option.into());

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 
 use super::options::Access;
 use crate::backup::address::TargetAddress;
-use crate::backup::ssh::explain_host_key;
+use crate::backup::ssh::RemoteHost;
 use crate::state_directory::StateDirectory;
 
 const VERSION_MIN: (u32, u32) = (0, 17);
@@ -38,6 +38,8 @@ pub struct Restic {
     pub password: Zeroizing<String>,
     /// For every command.
     pub options: Vec<OsString>,
+    /// How ssh reaches a repository by SFTP.
+    pub sftp_host: Option<RemoteHost>,
     variables: BTreeMap<String, String>,
 }
 
@@ -62,6 +64,7 @@ impl Restic {
             address: address.clone(),
             password,
             options,
+            sftp_host: address.sftp_destination()?.map(|host| RemoteHost::for_administrator(&host)),
             variables: access.variables.clone(),
         })
     }
@@ -82,7 +85,7 @@ impl Restic {
         Ok(program)
     }
 
-    /// Runs a short command that changes nothing, and gives up if the target is away.
+    /// Runs a short command without a lock, and gives up if the target is away.
     pub fn contact(&self, arguments: &[&str]) -> anyhow::Result<Finished> {
         let mut program =
             self.command(arguments)?.arg("--no-lock").time_limit(Some(CONTACT_TIME_LIMIT));
@@ -108,14 +111,16 @@ impl Restic {
             _ if is_wrong_password(&finished) => bail!(
                 "the key does not open {address}. Use the recovery key of that repository, also for `holdfast backup set`"
             ),
-            _ => match explain_host_key(&finished.stderr) {
-                Some(explanation) => bail!("{address}: {explanation}"),
-                None if finished.stderr.contains("no space left on device") => bail!(
-                    "restic: {}. Enlarge the disk that is full. `holdfast backup delete` makes room at the target",
-                    complaint(&finished)
-                ),
-                None => bail!("restic: {}", complaint(&finished)),
-            },
+            _ if finished.stderr.contains("no space left on device") => bail!(
+                "restic: {}. Enlarge the disk that is full. `holdfast backup delete` makes room at the target",
+                complaint(&finished)
+            ),
+            _ => {
+                if finished.stderr.contains("unable to start the sftp session") {
+                    self.sftp_host.iter().try_for_each(RemoteHost::try_sftp)?;
+                }
+                bail!("restic: {}", complaint(&finished))
+            }
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::backup::address::TargetAddress;
 use crate::backup::context::BackupContext;
 use crate::backup::recovery_key::ChosenKey;
 use crate::backup::settings::SettingsDirectory;
-use crate::backup::ssh;
+use crate::backup::ssh::{self, RemoteHost};
 use crate::backup::target::CopyReader;
 
 /// The host of the small snapshot with which deletions are tried.
@@ -78,12 +78,7 @@ impl RepositorySetup<'_> {
 
     fn check_place(&self) -> CommandResult {
         if let Some(destination) = self.address.sftp_destination()? {
-            ssh::public_key(&self.directory.pinned_path(), ssh::KEY_FILE)?;
-            return ssh::learn_host_key(
-                &destination,
-                &self.directory.pinned_path(),
-                self.is_confirmed,
-            );
+            return self.check_logon(&destination);
         }
         let path = Path::new(self.address.as_str());
         let Some(existing) = path.ancestors().find(|path| path.is_absolute() && path.exists())
@@ -107,6 +102,19 @@ impl RepositorySetup<'_> {
         Ok(())
     }
 
+    fn check_logon(&self, destination: &str) -> CommandResult {
+        let directory = self.directory.pinned_path();
+        let key = ssh::public_key(&directory, ssh::KEY_FILE)?;
+        ssh::learn_host_key(destination, &directory, self.is_confirmed)?;
+        match RemoteHost::for_cluster(destination, &directory).try_sftp() {
+            Err(error) if error.to_string().contains("Permission denied") => bail!(
+                "the host does not know the cluster's key yet. Add this line to ~/.ssh/authorized_keys of the user there, and \
+                 repeat the command:\nrestrict ssh-ed25519 {key}"
+            ),
+            tried => tried,
+        }
+    }
+
     /// Afterwards, both the cluster's password and the recovery key open the repository.
     fn install_keys(&self, of_cluster: &Restic, is_new_target: bool) -> CommandResult {
         let with_recovery_key = || {
@@ -116,25 +124,23 @@ impl RepositorySetup<'_> {
             restic.password = password;
             anyhow::Ok(restic)
         };
-        let opened = of_cluster.contact(&["cat", "config"])?;
-        if opened.status.code() == Some(NO_REPOSITORY) {
+        // restic takes a missing bucket or a wrong secret of S3 for a passing fault, except when it creates a repository.
+        let is_new_on_s3 = is_new_target && self.address.as_str().starts_with("s3:");
+        if is_new_on_s3
+            || of_cluster.contact(&["cat", "config"])?.status.code() == Some(NO_REPOSITORY)
+        {
             let restic = with_recovery_key()?;
-            restic.succeeded(restic.command(&["init"])?.finish()?)?;
-            return add_key(&restic, of_cluster);
+            let created = restic.contact(&["init"])?;
+            if !created.stderr.contains("already") {
+                restic.succeeded(created)?;
+                return add_key(&restic, of_cluster);
+            }
         }
+        let opened = of_cluster.contact(&["cat", "config"])?;
         if is_wrong_password(&opened) {
             let restic = with_recovery_key()?;
             self.confirm_continuation(&restic)?;
             return add_key(&restic, of_cluster);
-        }
-        if self.address.sftp_destination()?.is_some()
-            && opened.stderr.contains("Permission denied (")
-        {
-            let key = ssh::public_key(&self.directory.pinned_path(), ssh::KEY_FILE)?;
-            bail!(
-                "the host does not know the cluster's key yet. Add this line to ~/.ssh/authorized_keys of the user there, and \
-                 repeat the command:\nrestrict ssh-ed25519 {key}"
-            );
         }
         of_cluster.succeeded(opened)?;
         if is_new_target || self.key.secret.is_some() {

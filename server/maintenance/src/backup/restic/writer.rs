@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_system::files::parent_of;
 use holdfast_system::program::Finished;
 use holdfast_terminal::CommandResult;
 use serde::Deserialize;
@@ -27,6 +28,8 @@ use crate::backup::target::{CopyReader, CopyWriter, Damage};
 
 /// A proof fetches so much in files, and as much again in pack files of any copy, which covers the larger files.
 const PROOF_BYTES: u64 = 256 << 20;
+/// The free space of a volume that a proof leaves alone.
+const UNUSED_BYTES: u64 = 16 << 20;
 /// A lock behind which the expired copies of more days pile up is not going to become stale.
 const POSTPONED_DAYS_MAX: usize = 2;
 
@@ -260,8 +263,11 @@ impl CopyWriter for ResticWriter<'_> {
         Ok(CopySummary { name, id, added_bytes: Some(added), missing, ..Default::default() })
     }
 
-    fn probe_bytes_max(&self) -> u64 {
-        PROOF_BYTES
+    /// The sample must not fill the volume for its clients.
+    fn sample_bytes_max(&self) -> anyhow::Result<u64> {
+        let space = rustix::fs::statvfs(parent_of(&self.scratch))?;
+        let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+        Ok(PROOF_BYTES.min(free_bytes.saturating_sub(UNUSED_BYTES) / 2))
     }
 
     fn read_back(&self, copy: &CopySummary, probes: &[Probe]) -> anyhow::Result<Vec<FileDigest>> {

@@ -174,8 +174,8 @@ impl CopyWriter for SiteWriter {
         sent.and_then(|copy| cleaned.map(|()| copy))
     }
 
-    fn probe_bytes_max(&self) -> u64 {
-        u64::MAX
+    fn sample_bytes_max(&self) -> anyhow::Result<u64> {
+        Ok(u64::MAX)
     }
 
     /// The other site reads its own disk, because the cluster's key must not get the content of a copy.
