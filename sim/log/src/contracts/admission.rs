@@ -110,6 +110,9 @@ fn may_precede_join(command: &Command) -> bool {
                     | RemoveShare { .. }
                     | PutUser { .. }
                     | SetDomain { .. }
+                    | SetSnapshotSchedule { .. }
+                    | ChangeSnapshot { .. }
+                    | CountDay { .. }
                     | AddAddress { .. }
                     | RemoveAddress { .. }
                     | MoveAddress { .. }
