@@ -248,9 +248,6 @@ impl VolumeState {
         after: Option<SortKey>,
         filter: NameFilter,
     ) -> VfsResult<ListingWindow> {
-        if self.is_missing_from_snapshot(dir) {
-            return Err(VfsError::AccessDenied);
-        }
         let mut names = SmallestNames::default();
         for_each_name(dir, |name| {
             if !filter.accepts(name) || !is_listable(name) || self.is_hidden(key, name) {

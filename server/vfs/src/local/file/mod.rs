@@ -58,6 +58,10 @@ pub(super) fn open(
     let (handle, statx) = volume.open_handle_with(location, StatFields::Identity)?;
     let kind = match kind_of(&statx) {
         Some(FileKind::Directory) if access.write => return Err(VfsError::IsADirectory),
+        // The open must fail, because clients take a failed listing for an empty directory.
+        Some(FileKind::Directory) if volume.is_missing_from_snapshot(handle.as_fd()) => {
+            return Err(VfsError::AccessDenied);
+        }
         Some(kind) => kind,
         None => return Err(VfsError::NotAFile),
     };

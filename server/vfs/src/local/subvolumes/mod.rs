@@ -38,8 +38,8 @@ pub fn is_subvolume(directory: &Path) -> bool {
 
 /// True if `directory` stands for a subvolume that its snapshot lacks. It looks empty, whatever the original contained.
 pub fn is_placeholder(directory: impl AsFd) -> bool {
-    has_file_system_type(directory.as_fd(), &[BTRFS_MAGIC])
-        && rustix::fs::fstat(directory).is_ok_and(|stat| stat.st_ino == PLACEHOLDER_INODE)
+    rustix::fs::fstat(&directory).is_ok_and(|stat| stat.st_ino == PLACEHOLDER_INODE)
+        && has_file_system_type(directory.as_fd(), &[BTRFS_MAGIC])
 }
 
 /// All subvolumes with files of clients below the root of a volume. Each of the paths can be opened when it is joined to `root`.
