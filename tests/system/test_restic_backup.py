@@ -17,6 +17,8 @@ from .waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
 
+YEAR_2400 = 13_569_465_600
+
 
 @pytest.fixture
 def exits():
@@ -72,6 +74,8 @@ def test_a_new_cluster_gets_everything(new_loop_node, exits, tmp_path, kind, old
     old.command("acl", "set", "data/tree/sub dir", "--read", "Everyone")
     with (old.volume / "data/thin").open("wb") as file:
         file.truncate(64 << 20)
+    (old.volume / "data/late").touch()
+    os.utime(old.volume / "data/late", (0, YEAR_2400))
     backup.copy()
     assert "last proved on" in (status := old.command("status")) and SECRET not in status
 
@@ -86,6 +90,7 @@ def test_a_new_cluster_gets_everything(new_loop_node, exits, tmp_path, kind, old
     assert differences(describe_tree(old.client()), describe_tree(new.client())) == []
     assert new.command("acl", "show", "whole") == old.command("acl", "show", "whole")
     assert (new.volume / "data/thin").stat().st_blocks < 100
+    assert (new.volume / "data/late").stat().st_mtime == YEAR_2400
     assert (new.volume / "data/tree/new").stat().st_nlink == 2
     if new_system == "btrfs":
         assert str(100 << 20) in run("btrfs", "qgroup", "show", "--raw", "-r", new.volume)

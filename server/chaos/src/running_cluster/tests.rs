@@ -6,7 +6,8 @@ use std::sync::OnceLock;
 
 use holdfast_admin::monitoring::LogMetrics;
 use holdfast_admin::{
-    AdminService, AdoptError, JoinedNode, NodeView, PreJoinState, VolumesView, serve,
+    AdminService, AdoptError, JoinedNode, LatestMaintenanceReport, NodeView, PreJoinState,
+    VolumesView, serve,
 };
 use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::MemberInfo;
@@ -142,7 +143,7 @@ impl TestNode {
             log_metrics: LogMetrics::default(),
             contacts: Default::default(),
             canary: Arc::default(),
-            maintenance: Default::default(),
+            maintenance: LatestMaintenanceReport::load(scratch.path().join("report")),
         };
         assert!(joined_slot.set(joined).is_ok());
         let service = AdminService::new(

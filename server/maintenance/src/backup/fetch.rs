@@ -10,9 +10,9 @@ use holdfast_vfs::VolumePath;
 use holdfast_vfs::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
 
 use super::context::BackupContext;
-use super::copies;
 use super::restore::{announce, give_to_node};
 use super::source::open_scheduled;
+use super::{copies, distant_times};
 use crate::local_node::MaintenanceArguments;
 use crate::tree::streams::large_streams;
 
@@ -62,5 +62,6 @@ pub fn fetch(
     if let Some(root) = manifest.root.as_ref().filter(|_| path.is_root()) {
         root.write(File::open(into)?)?;
     }
+    distant_times::restore(&manifest.distant_times, into)?;
     give_to_node(&context, &manifest, into)
 }

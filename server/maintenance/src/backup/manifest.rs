@@ -10,6 +10,7 @@ use holdfast_vfs::VolumePath;
 use holdfast_vfs::local::restore::ObjectMetadata;
 use serde::{Deserialize, Serialize};
 
+use super::distant_times::DistantTime;
 use super::gap::Gap;
 
 pub const FORMAT_VERSION: u32 = 1;
@@ -69,6 +70,8 @@ pub struct Manifest {
     /// The first gaps.
     #[serde(default)]
     pub gaps: Vec<Gap>,
+    #[serde(default)]
+    pub distant_times: Vec<DistantTime>,
 }
 
 /// One subvolume. On other file systems, a directory with a size limit.

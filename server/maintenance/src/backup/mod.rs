@@ -8,6 +8,7 @@ mod context;
 mod copies;
 mod deletion;
 mod digest;
+mod distant_times;
 mod fetch;
 mod gap;
 mod listing;

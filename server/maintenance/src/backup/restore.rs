@@ -23,6 +23,7 @@ use zeroize::Zeroizing;
 
 use super::context::{BackupContext, BackupVolume};
 use super::copies::{self, CopySummary};
+use super::distant_times;
 use super::manifest::Manifest;
 use super::objects::{is_of_cluster, path_on_host};
 use super::recovery_key::read_secret;
@@ -164,6 +165,7 @@ fn fill_volume(
     fs::create_dir_all(progress)?;
     rustix::fs::syncfs(&directory)?;
     reader.fetch_volume(copy, manifest, root, progress)?;
+    distant_times::restore(&manifest.distant_times, root)?;
     give_to_node(context, manifest, root)?;
     for part in manifest.parts.iter().filter(|part| part.size_limit.is_some()) {
         limit_restored_directory(root, &path_on_host(root, &part.path), part.size_limit)?;

@@ -221,5 +221,6 @@ fn describe(
         added_bytes: None,
         gap_count: 0,
         gaps: Vec::new(),
+        distant_times: tree.survey.distant_times.clone(),
     })
 }

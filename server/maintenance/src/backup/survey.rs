@@ -13,6 +13,7 @@ use holdfast_vfs::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY, is_internal
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
+use super::distant_times::{self, DistantTime};
 use super::gap::{Gap, GapCause, PATH_BYTES_MAX};
 use super::objects::{open_beneath, pinned_path};
 
@@ -29,6 +30,7 @@ pub struct Survey {
     /// The server's own directories, and mount points. No copy contains them.
     pub foreign: Vec<String>,
     pub sample: Vec<SampledFile>,
+    pub distant_times: Vec<DistantTime>,
     pub file_count: u64,
     pub size_bytes: u64,
 }
@@ -119,6 +121,9 @@ impl Surveyor<'_> {
             return Ok(Some(GapCause::PathTooLong));
         }
         let status = rustix::fs::statat(entry.directory, entry.name, AtFlags::SYMLINK_NOFOLLOW)?;
+        if self.survey.distant_times.len() < distant_times::LISTED_MAX {
+            self.survey.distant_times.extend(DistantTime::of(entry.path, &status));
+        }
         let open = |kind: OFlags| {
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | kind;
             rustix::fs::openat(entry.directory, entry.name, flags, Mode::empty()).map(File::from)
@@ -154,6 +159,10 @@ impl Survey {
     fn count(&mut self, path: &str, status: Stat) {
         self.file_count += 1;
         self.size_bytes = self.size_bytes.saturating_add(status.st_size.unsigned_abs());
+        // A proof would take the time that restic restores for damage.
+        if DistantTime::of(path, &status).is_some() {
+            return;
+        }
         let file = || SampledFile { path: path.to_owned(), status };
         if self.sample.len() < SAMPLE_FILES {
             self.sample.push(file());
