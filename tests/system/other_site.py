@@ -9,8 +9,8 @@ from .waiting import until
 
 
 class OtherSite:
-    def __init__(self, program, directory, exits, image_bytes):
-        self.program, self.directory = program, directory
+    def __init__(self, program, directory, exits, image_bytes, variables=()):
+        self.program, self.directory, self.variables = program, directory, variables
         self.disk, self.keys = directory / "disk", directory / "authorized_keys"
         self.copies_directory = self.disk / "files"
         (self.port,) = free_ports(1)
@@ -35,11 +35,10 @@ class OtherSite:
 
     def start(self):
         settings = [f"ListenAddress=127.0.0.1:{self.port}", f"AuthorizedKeysFile={self.keys}", "StrictModes=no"]
-        settings += ["PidFile=none", "UsePAM=no", "PasswordAuthentication=no"]
-        settings += [
-            "Subsystem=sftp internal-sftp",
-            f"SetEnv=PATH={Path(self.program).parent}:/usr/sbin:/usr/bin:/sbin:/bin",
-        ]
+        settings += ["PidFile=none", "UsePAM=no", "PasswordAuthentication=no", "Subsystem=sftp internal-sftp"]
+        # The default key exchange and root's profile would take most of a test's CPU time.
+        variables = [f"PATH={Path(self.program).parent}:/usr/sbin:/usr/bin:/sbin:/bin", f"HOME={self.directory}"]
+        settings += ["KexAlgorithms=curve25519-sha256", f"SetEnv={' '.join([*variables, *self.variables])}"]
         Path("/run/sshd").mkdir(exist_ok=True)
         line = ["/usr/sbin/sshd", "-De", "-f", os.devnull, "-h", self.directory / "host"]
         with (self.directory / "sshd.log").open("w") as log:
