@@ -15,11 +15,11 @@ def wait(life: Life, hours):
     """The service must find that a copy is due, and make it or warn."""
     with life.working_in(DIARY) as client, client.create(("today",)) as handle:
         handle.write(0, life.dice.randbytes(8192))
-    before, copies = Status(life).record, life.target.copies()
+    copies = life.target.copies()
     life.advance(hours * HOUR)
 
     def demand(status: Status) -> Violation | None:
-        has_copied = life.target.copies() - copies and status.record and status.record["copied"] != copied(before)
+        has_copied = life.target.copies() - copies and status.shows_new_copy
         if has_copied or "backup fails" in status.warnings and life.obstacles:
             return None
         if "backup fails" in status.warnings:
@@ -27,10 +27,6 @@ def wait(life: Life, hours):
         return Violation("no copy is made when one is due", f"{status.record}", *status.warnings.values())
 
     run_service(life, demand)
-
-
-def copied(record: dict | None) -> int | None:
-    return record and record["copied"]
 
 
 @step(1, option=("none", "full", "prove"))
@@ -46,21 +42,18 @@ def kill_backup(life: Life, at):
 def copy_by_hand(life: Life, *options: str, killed_at: int = 0) -> None:
     # Copies are named by their second.
     life.advance(2)
-    before = Status(life).record
     with bounded_cost(life):
         done = life.server.attempt_until(killed_at, "backup", "run", *options, *life.server.state)
     if done.returncode < 0:
         life.counts["kills", "backup run"] += 1
-        judge_new_copy(life, is_complete=False)
         run_service(life)
     elif done.returncode == 0:
         if not judge_new_copy(life, is_complete=True):
             raise Violation("`backup run` succeeds without a copy", done.stdout)
         life.past_obstacles = set(life.obstacles)
-        unchanged = Violation("the status does not show a new copy", f"{before}")
-        run_service(life, lambda status: unchanged if copied(status.record) in (None, copied(before)) else None)
+        unchanged = Violation("the status does not show a new copy")
+        run_service(life, lambda status: None if status.shows_new_copy else unchanged)
     elif life.obstacles:
-        judge_new_copy(life, is_complete=False)
         silent = Violation("the status does not warn of a failed backup", done.stdout)
         run_service(life, lambda status: None if status.warnings.keys() & FAILURES else silent)
     else:

@@ -18,6 +18,8 @@ ALWAYS_COPIED_PATH_BYTES = 3800
 # For metadata, and for the zeros next to data.
 COST_SLACK_BYTES = 16 << 20
 USAGE_ERROR = 2
+# What the judge does about each cause. The advice must offer it.
+REMEDY_WORDS = {"path-too-long": "shorter name", "unreadable": "delete it", "device": "delete it"}
 
 
 def judge_new_copy(life: Life, is_complete: bool) -> bool:
@@ -93,7 +95,7 @@ def check_gap(life: Life, gap: dict) -> None:
         "unreadable": lambda: is_unreadable(facts),
         "device": lambda: path[-1] == f"{MADE_BY_ROOT}device",
     }
-    if facts is None or not gap["remedy"] or not is_true[gap["cause"]]():
+    if facts is None or REMEDY_WORDS[gap["cause"]] not in gap["remedy"].lower() or not is_true[gap["cause"]]():
         raise Violation("a gap has no cause", f"{share} {abbreviate(path)}: {gap['cause']}, {gap['remedy']}")
 
 

@@ -70,6 +70,8 @@ class Life:
         self.known_views: Views = {}
         self.snapshots: list[tuple[str, Views]] = []
         self.copy: Copy | None = None
+        # The time that the status has given for the newest copy.
+        self.copied: int | None = None
         self.judged_copies: set[str] = set()
         # The content of files that have yet to rot.
         self.photos: list[bytes] = []

@@ -22,7 +22,7 @@ from ..file_changes import (
 )
 
 SharePath = tuple[str, ...]
-READ_ACCESS = 0x00120089
+READ_ACCESS, DELETE_ACCESS = 0x00120089, 0x00010080
 DIRECTORY, REPARSE_POINT = 0x10, 0x400
 ID_FULL_DIRECTORY_INFORMATION = 38
 HEADER_BYTES = 64
@@ -96,7 +96,7 @@ class Share:
             give_name(handle, "\\".join(new), replace=replace)
 
     def delete(self, path: SharePath, stream: str = "") -> None:
-        with self.open(path, stream) as handle:
+        with self.open(path, stream, access=DELETE_ACCESS) as handle:
             set_info(handle, DISPOSITION, b"\1")
 
     def entries(self, path: SharePath) -> list[Listed]:

@@ -1,12 +1,13 @@
 """Judges `holdfast status`: each warning must have a cause, and each gap or failure of the backup a warning."""
 
 import re
+import subprocess
 import time
 from collections.abc import Callable
 
 from .copies import bounded_cost, judge_new_copy
 from .life import Life, Violation
-from .server import await_jobs
+from .server import await_jobs, running_children
 from .view import MADE_BY_ROOT
 
 # The node measures its volumes only every few seconds. Unlike a deadline, polls slow down with the machine.
@@ -34,7 +35,10 @@ class Status:
         findings = [] if reply["health"] == "OK" else reply["findings"]
         self.warnings = {classify(text): text for text in findings if not SLOW_LOG.match(text)}
         backups = (reply["nodes"][0]["maintenance"] or {}).get("backups")
-        self.record = backups[0] if backups else None
+        self.record = backups[0] if backups else {}
+        # The time of the newest copy.
+        self.copied = self.record.get("copied")
+        self.shows_new_copy = self.copied not in (None, life.copied)
 
 
 def classify(finding: str) -> str:
@@ -71,22 +75,31 @@ def run_service(life: Life, demand: Callable[[Status], Violation | None] = lambd
     with bounded_cost(life), life.server.maintenance() as service:
         for poll in range(PATIENCE_POLLS):
             time.sleep(min(0.05 * (poll + 1), POLL_PAUSE_MAX_SECONDS))
-            await_jobs(service)
-            status = Status(life)
+            status = status_at_rest(life, service)
             if life.target.copies() - life.judged_copies and not demand(status):
                 accept_copy(life, status)
             if not (violation := demand(status) or objection(life, status)):
                 break
     if violation:
         raise violation
+    life.copied = status.copied or life.copied
     # The service may have started a job just before it was stopped.
     return run_service(life) if life.target.copies() - life.judged_copies else status
 
 
+def status_at_rest(life: Life, service: subprocess.Popen) -> Status:
+    while True:
+        await_jobs(service)
+        status = Status(life)
+        if not running_children(service.pid):
+            return status
+
+
 def accept_copy(life: Life, status: Status) -> None:
-    judge_new_copy(life, is_complete=not life.obstacles)
-    if not life.obstacles:
-        life.past_obstacles.clear()
+    """A job that has failed can have left something at the target, too."""
+    judge_new_copy(life, is_complete=status.shows_new_copy)
+    if status.shows_new_copy:
+        life.past_obstacles = set(life.obstacles)
 
 
 def judge_status(life: Life) -> None:
