@@ -303,6 +303,7 @@ def test_a_clock_that_jumps_ahead_does_not_empty_the_recycle_bin(new_node):
     assert recycled.exists()
 
 
+@pytest.mark.slow
 def test_a_kept_snapshot_outlives_its_schedule_and_has_its_note(node):
     node.command("snapshot", "schedule", "--every", "1s", "--keep", "3")
     kept = until("a snapshot is taken", lambda: ready(node))[-1]
