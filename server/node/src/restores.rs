@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Why the files of a restore are not in place.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RestoreFailure {
-    /// These opens are at or beneath the location.
+    /// The opens at or beneath the location.
     InUse(BTreeSet<OpenId>),
     Refused(CommandRefusal),
     /// The restore may still be carried out.

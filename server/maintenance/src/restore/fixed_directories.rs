@@ -20,7 +20,7 @@ use crate::tree::walk::{in_path, is_within, join, split_last};
 pub struct FixedDirectories {
     /// Roots of shares, home directories, subvolumes, and the directories above any fixed one.
     all: BTreeSet<String>,
-    /// Those that also keep their content: mounts and read-only subvolumes.
+    /// The directories that also keep their content: mounts and read-only subvolumes.
     untouched: BTreeSet<String>,
 }
 

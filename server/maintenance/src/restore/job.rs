@@ -37,7 +37,7 @@ pub struct JobRecord {
     /// What is restored, as the administrator has named it.
     pub share: String,
     pub path_in_share: String,
-    /// The same from the root of the volume.
+    /// The restored path, from the root of the volume.
     pub path: String,
     /// Where the files come from, such as "snapshot @GMT-…".
     pub source: String,

@@ -62,7 +62,7 @@ pub struct RestoreRequest<'r> {
     pub share: &'r str,
     /// Begins with the home directory, if there is one.
     pub path_in_share: &'r str,
-    /// The same from the root of the volume, in any case.
+    /// The restored path, from the root of the volume, in any case.
     pub path: &'r str,
     pub source: RestoreSource<'r>,
     pub placement: Placement,
