@@ -129,7 +129,7 @@ def test_another_node_finishes_a_restore_and_its_clients_wait_for_that(new_clust
     held.close()
     assert seen_by(client) == DAMAGED
     # The node stops with the share half emptied.
-    with concurrent.futures.ThreadPoolExecutor() as pool, node.injected("renameat2", "delay_enter=600s:when=2", None):
+    with concurrent.futures.ThreadPoolExecutor() as pool, node.injected("renameat2", "delay_enter=15s:when=2", None):
         command = start_restore(node, snapshot, [])
         until("an entry is gone", lambda: len({"folder", "note"} & set(os.listdir(node.volume / "data"))) == 1)
         content = pool.submit(read, client, "file")
