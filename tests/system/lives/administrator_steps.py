@@ -51,7 +51,7 @@ def take_snapshot(life: Life):
 
 @step(needs_btrfs=True, share=tuple(SHARES), access=("writable", "read-only"))
 def make_subvolume(life: Life, share, access):
-    life.make_room()
+    life.make_room(share)
     path = life.host_path(share, f"{MADE_BY_ROOT}subvolume")
     with life.working_in(share):
         if not path.exists():
@@ -63,7 +63,7 @@ def make_subvolume(life: Life, share, access):
 
 @step(2, share=tuple(SHARES), folder=tuple(FOLDERS), kind=("device", "pipe", "link", "exit"))
 def make_special_file(life: Life, share, folder, kind):
-    life.make_room()
+    life.make_room(share)
     path = life.host_path(share, *FOLDERS[folder], f"{MADE_BY_ROOT}{kind}")
     with life.working_in(share) as client:
         client.make_directories(FOLDERS[folder])

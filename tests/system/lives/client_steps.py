@@ -89,8 +89,6 @@ def set_metadata(life: Life, share, folder, name, year, attributes):
     with life.working_in(share) as client, client.create(file_path(folder, name)) as handle:
         set_info(handle, EXTENDED_ATTRIBUTES, struct.pack("<IBBH", 0, 0, 4, 8) + b"NOTE\0" + life.dice.randbytes(8))
         set_basic(handle, attributes, time)
-        if year not in life.target.years:
-            life.excuses.unstored_times.add(time)
 
 
 @step(3, **PLACE, at=(50, 50, 0, 1))

@@ -8,16 +8,18 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from file_controls import total_and_free
+
 from ..loop_node import NODE
 from ..share_clients import PASSWORD, USER
 from .case import Case
 from .clock import Clock
-from .disks import Ballast
+from .disks import Ballast, sync
 from .sandbox import SCRATCH
 from .server import Server
-from .share import STATUS_DISK_FULL, Share, tolerating
+from .share import READ_ACCESS, STATUS_DISK_FULL, Share, tolerating
 from .targets import TARGETS
-from .view import Excuses, View, read_view
+from .view import SIZE_LIMIT_MAX, Excuses, View, read_view
 
 
 @dataclasses.dataclass(frozen=True)
@@ -142,10 +144,17 @@ class Life:
         elif name == "target away":
             self.target.come_back()
 
-    def make_room(self) -> None:
-        """For a step that cannot be taken on a full volume."""
+    def make_room(self, share: str | None = None) -> None:
+        """For a step that cannot be taken on a full volume, or in a full share."""
         if "volume full" in self.obstacles:
             self.remove_obstacle("volume full")
+        if self.limits.get(share):
+            # btrfs counts what a share takes when it commits.
+            sync(self.server.volume)
+            with self.client(share).open((), access=READ_ACCESS) as root:
+                is_nearly_full = total_and_free(root)[1] < 1 << 20
+            if is_nearly_full:
+                self.set_limit(share, SIZE_LIMIT_MAX)
 
     def take_snapshot(self) -> None:
         # Snapshots are named by their second.

@@ -1,15 +1,13 @@
 """Does what the warnings advise. They must then go, and the backup must be complete."""
 
-from file_controls import total_and_free
-
 from ..processes import run
 from .backup_steps import PAUSES_IN_HOURS, copy_by_hand, wait
-from .client_steps import MIB, delete_tree
+from .client_steps import delete_tree
 from .copies import is_large_stream, locate
 from .life import SHARES, Life, Violation
-from .share import READ_ACCESS, RECYCLE_BIN, SharePath
+from .share import RECYCLE_BIN, SharePath
 from .status import Status, run_service
-from .view import MADE_BY_ROOT, SIZE_LIMIT_MAX, is_unreadable, is_within
+from .view import MADE_BY_ROOT, is_unreadable, is_within
 
 # A remedy can bring the next gap to light, such as that of a copy which a full disk has kept from being made.
 ROUNDS_MAX = 3
@@ -49,8 +47,7 @@ def close_gap(life: Life, gap: dict) -> None:
         return
     life.counts["remedies", gap["cause"]] += 1
     # On btrfs, renaming and deleting need room, too.
-    if life.limits[share] and is_nearly_full(life, share):
-        life.set_limit(share, SIZE_LIMIT_MAX)
+    life.make_room(share)
     if gap["cause"] == "device":
         life.host_path(share, *path).unlink()
         life.known_views.pop(share)
@@ -83,15 +80,11 @@ def shorten(life: Life, share: str, path: SharePath) -> None:
             client.rename(other, (*other[:-1], "short"))
 
 
-def is_nearly_full(life: Life, share: str) -> bool:
-    with life.client(share).open((), access=READ_ACCESS) as root:
-        return total_and_free(root)[1] < MIB
-
-
 def hand_subvolumes_over(life: Life) -> None:
     life.counts["remedies", "root's subvolume"] += 1
     for share in SHARES:
         if (path := life.host_path(share, f"{MADE_BY_ROOT}subvolume")).exists():
+            life.make_room(share)
             run("btrfs", "property", "set", path, "ro", "false")
             run("chown", "nobody", path)
             life.known_views.pop(share, None)

@@ -30,8 +30,6 @@ class Target(abc.ABC):
     source: tuple
     # The variables of an administrator who restores.
     environment: dict | None = None
-    # The years in which the manual says that a file's time of writing comes back.
-    years = range(1601, 30_828)
 
     def __init__(self, server: Server) -> None:
         self.server = server
@@ -104,8 +102,6 @@ class SendTarget(Target):
 
 class ResticTarget(Target):
     """A disk that can be unplugged: `disk` always shows it, and `plug` while it is there."""
-
-    years = range(1678, 2262)
 
     def __init__(self, server: Server, clock: Clock, exits: contextlib.ExitStack) -> None:
         super().__init__(server)

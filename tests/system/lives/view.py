@@ -45,7 +45,7 @@ class Excuses:
 
     # The digests of blocks before they rotted. A copy from that time has them still.
     rotten: set[str] = dataclasses.field(default_factory=set)
-    # btrfs shows the time of a write that it has refused, but does not store it. restic lacks the remotest years.
+    # btrfs shows the time of a write that it has refused, but does not store it.
     unstored_times: set[int] = dataclasses.field(default_factory=set)
 
 
