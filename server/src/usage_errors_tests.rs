@@ -15,7 +15,7 @@ const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     ("logs", "unrecognized subcommand 'logs'", "`journalctl -u holdfast`"),
     ("version", "unrecognized subcommand 'version'", "`holdfast --version`"),
     ("backup", "Copy a volume to another site", "holdfast cluster export FILE"),
-    ("restore f", "unrecognized subcommand 'restore'", "`holdfast cluster import FILE`"),
+    ("restore f", "required arguments", "--snapshot <NAME>|--backup <NAME>"),
     ("cluster join", "unrecognized subcommand 'join'", "`holdfast cluster init --join`"),
     ("-v", "unexpected argument '-v'", "`holdfast --help`"),
     ("completions csh", "invalid value 'csh'", "bash, elvish, fish"),

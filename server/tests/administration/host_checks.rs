@@ -5,7 +5,7 @@ use crate::support::{TestHost, assert_failure, assert_success};
 #[test]
 fn the_file_of_another_host_is_not_called_good() {
     let host = TestHost::new();
-    let other = host.read("node.toml").replace("127.0.0.1", "203.0.113.77");
+    let other = host.read("node.toml").replace(&host.address.to_string(), "203.0.113.77");
     host.write("node.toml", other.replace("[cluster]\n", "[cluster]\ncertificates = \"c\"\n"));
     assert_failure(host.run("config check"), "this host has no address 203.0.113.77");
     let named = assert_success(host.run("config check node.toml"));

@@ -67,6 +67,7 @@ pub fn encoding_variants(clean: &str) -> Vec<(&'static str, Vec<u8>)> {
 /// A directory with the configuration file of a node. Commands run in it.
 pub struct TestHost {
     directory: TempDir,
+    pub address: Ipv4Addr,
     node: Option<Child>,
     /// None if the node runs as the user of the test.
     node_user: Option<u32>,
@@ -74,7 +75,12 @@ pub struct TestHost {
 
 impl TestHost {
     pub fn new() -> TestHost {
-        let host = TestHost { directory: TempDir::new().unwrap(), node: None, node_user: None };
+        let host = TestHost {
+            directory: TempDir::new().unwrap(),
+            address: unique_loopback_address(),
+            node: None,
+            node_user: None,
+        };
         fs::create_dir(host.path("volume")).unwrap();
         host.configure();
         host
@@ -104,8 +110,7 @@ impl TestHost {
 
     fn configure(&self) {
         let volume = self.path("volume");
-        let address = unique_loopback_address();
-        let listeners = [(); 2].map(|()| TcpListener::bind((address, 0)).unwrap());
+        let listeners = [(); 2].map(|()| TcpListener::bind((self.address, 0)).unwrap());
         let [smb, peer] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
         let text = format!(
             "[node]\nid = 1\nname = \"Zürich\"\nfolder = \"node\"\n[smb]\nlisten = [\"{smb}\"]\n\

@@ -538,7 +538,7 @@ mod tests {
                 "ClusterInfo",
                 "cluster_id name encrypt_data accept_unencrypted audit domain privileges snapshots",
                 "server_guid timers unfit_volumes version volume_marks access_changed coherence_records \
-                 exempt_volumes console_tokens staged_settings machine_account",
+                 exempt_volumes console_tokens staged_settings machine_account counted_days",
             ),
             (
                 "snapshot.proto",
