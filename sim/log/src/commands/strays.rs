@@ -12,6 +12,7 @@ use super::{CommandGenerator, CommandSource, DrawFn, creates, opens, storage_ste
 use crate::random::RandomChoice;
 use crate::samples;
 
+const APPLICATION_DRAWS: usize = 8;
 const STRAY_KINDS: &[(usize, DrawFn)] = &[
     (12, open_with_used_keys),
     (12, open_by_one_application),
@@ -62,7 +63,18 @@ fn open_with_used_keys(source: &mut CommandSource<'_>) -> Option<Command> {
 
 /// Clients of all nodes name the same application instance, so that their opens displace each other.
 fn open_by_one_application(source: &mut CommandSource<'_>) -> Option<Command> {
+    let is_contested = |source: &CommandSource<'_>, command: &Command| {
+        let Command::OpenFile { file, .. } = command else { return false };
+        let mut opens = source.view.file(*file).into_iter().flat_map(|file| file.opens());
+        opens.any(|open| open.app_instance.is_some())
+    };
+    // Few draws hit a file that the application has open.
     let mut command = creates::open(source)?;
+    for _ in 0..APPLICATION_DRAWS {
+        if !is_contested(source, &command) {
+            command = creates::open(source)?;
+        }
+    }
     if let Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. } = &mut command {
         terms.app_instance = Some(AppInstance { id: samples::guid(1), version: None });
         terms.may_read = true;
