@@ -132,8 +132,8 @@ impl LockedVolume {
         println!("Restored {subject} from {}{new_name}: {files}.", printable(&job.record.source));
         let kept = self.settle(job, true).map_err(|error| {
             anyhow!(
-                "the replaced files still take space in the share: {error}\nThe maintenance service tries again. \
-                 `holdfast replaced delete {id}` gives them up"
+                "the files are restored, but tidying up has failed: {error}\nThe maintenance service tries again. If the \
+                 replaced files cannot be kept, give them up: holdfast replaced delete {id}"
             )
         })?;
         if let Some(bytes) = kept.and_then(|job| job.record.kept_bytes) {
