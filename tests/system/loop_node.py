@@ -78,13 +78,13 @@ class LoopNode:
         return client.connect(self.cluster.hosts.address(NODE), timeout=PATIENCE_SECONDS)
 
     @contextlib.contextmanager
-    def injected(self, calls: str, result: str, path: Path | None) -> Iterator[None]:
+    def injected(self, calls: str, result: str, path: Path | None) -> Iterator[subprocess.Popen]:
         """Makes system calls of the node on `path`, or on any, return `result`, without running them."""
         options = ["-f", "-o", os.devnull, *(["-P", path] if path else []), "-p", str(self.cluster.processes[NODE].pid)]
         options += ["-e", f"trace={calls}", "-e", f"inject={calls}:{result}"]
         with subprocess.Popen(["strace", *options], stderr=subprocess.PIPE) as tracer:
             try:
                 assert b"attached" in tracer.stderr.readline()
-                yield
+                yield tracer
             finally:
                 tracer.terminate()

@@ -85,7 +85,9 @@ def cut_power(node: LoopNode) -> None:
     run("cp", "--sparse=always", node.image, disk)
     node.unmount()
     disk.rename(node.image)
-    until("the old disk is released", lambda: "(deleted)" not in run("sh", "-c", f"losetup | grep {node.image} || :"))
+    # Another program's mount namespace may keep the old disk mounted.
+    if run("blkid", "-o", "value", "-s", "TYPE", node.image).strip() == "xfs" and "nouuid" not in node.mount_options:
+        node.mount_options += ",nouuid"
     node.mount()
 
 
@@ -129,13 +131,16 @@ def test_another_node_finishes_a_restore_and_its_clients_wait_for_that(new_clust
     held.close()
     assert seen_by(client) == DAMAGED
     # The node stops with the share half emptied.
-    with concurrent.futures.ThreadPoolExecutor() as pool, node.injected("renameat2", "delay_enter=15s:when=2", None):
+    delay = node.injected("renameat2", "delay_enter=600s:when=2", None)
+    with concurrent.futures.ThreadPoolExecutor() as pool, delay as tracer:
         command = start_restore(node, snapshot, [])
         until("an entry is gone", lambda: len({"folder", "note"} & set(os.listdir(node.volume / "data"))) == 1)
         content = pool.submit(read, client, "file")
         time.sleep(1)
         assert not content.done()
         node.cluster.processes[NODE].kill()
+        # A tracer that is delaying a call never lets go of a killed process.
+        tracer.kill()
     assert content.result(PATIENCE_SECONDS) == b"old" and seen_by(client) == RESTORED
     assert "Restored" in command.communicate(timeout=PATIENCE_SECONDS)[0]
     until("node 2 tidies", lambda: node.cluster.run(2, "replaced", "tidy", "--volume", "1").returncode == 0)

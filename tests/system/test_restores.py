@@ -63,7 +63,7 @@ LAYOUTS = {
     "btrfs-volume": lambda new: new("btrfs").create_with_share(),
     "xfs-project": lambda new: create_on_xfs(new("xfs"), *IN_SUBVOLUME),
 }
-QUICK_LAYOUTS = ("btrfs-ordinary-user", "xfs-project")
+QUICK_LAYOUTS = ("btrfs-ordinary-user",)
 
 
 @pytest.mark.parametrize(
