@@ -11,7 +11,7 @@ import time
 import pytest
 
 from .backups import SiteBackup
-from .file_changes import create_old_file, create_tree, describe_tree, differences
+from .file_changes import create_old_file, create_tree, describe_tree, differences, encrypt_tree
 from .loop_node import NODE
 from .other_site import OtherSite
 from .processes import run
@@ -266,3 +266,15 @@ def test_the_node_user_cannot_choose_the_target(backup):
     shutil.rmtree(settings)
     assert "has no backup" in backup.attempt().stdout
     assert "backup of volume 1 fails" in backup.findings()
+
+
+def test_a_folder_is_restored_into_the_running_cluster(backup):
+    node, client = backup.node, backup.node.client()
+    create_tree(client)
+    expected = describe_tree(client)
+    backup.copy()
+    restore = ("restore", "data", "tree", "--backup", "latest", "--yes", *backup.state)
+    encrypt_tree(client, expected)
+    backup.site.lend(node.attempt(*restore).stdout.split("--key ")[1].split()[0])
+    node.command(*restore)
+    assert differences(expected, describe_tree(client)) == []

@@ -65,8 +65,17 @@ impl ServedVolume {
         lock.with_context(|| format!("a backup or restoration of volume {} is running", self.id))
     }
 
-    /// Waits while a share may be half restored, as after a failover, so that no copy is made of that.
-    pub fn wait_for_restores(&self) -> CommandResult {
+    /// Waits while a share may be half restored, so that no copy is made of that. Until the result is dropped, this host begins
+    /// no restore.
+    pub fn pause_restores(&self) -> anyhow::Result<EvictableLock> {
+        let mut progress = ProgressPoller::without_limit();
+        let lock = loop {
+            match EvictableLock::try_acquire(&EvictableLock::path_for_restores(&self.root))? {
+                Some(lock) => break lock,
+                None => progress.block("waiting for the end of a restore"),
+            }
+        };
+        // A node finishes the restore of a command that has ended, as after a failover.
         let root = File::open(&self.root)?;
         let mut progress = ProgressPoller::start(RESTORE_WAIT_SECONDS_MAX);
         while RestoreDirectory::is_any_under_way(root.as_fd())? {
@@ -78,7 +87,7 @@ impl ServedVolume {
             }
             progress.block("waiting for the end of a restore");
         }
-        Ok(())
+        Ok(lock)
     }
 
     /// Like [`ServedVolume::lock`], but ends a job that is running.

@@ -127,7 +127,6 @@ impl<'a> CopyJob<'a> {
             Ok((Zeroizing::new(client.export_settings().await?), client.shares().await?))
         })?;
         let settings = encrypt(&export, &self.settings.recipient)?;
-        context.volume.wait_for_restores()?;
         let mut tree = SourceTree::take(context, &shares)?;
         let manifest = describe(context, &tree, settings.len())?;
         let mut description = Description { manifest, settings };

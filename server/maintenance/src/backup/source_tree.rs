@@ -75,6 +75,7 @@ impl SourceTree {
         let configured = context.config.snapshots.get(&VolumeId(context.volume.id));
         let snapshots = configured
             .map_or(BTRFS_SNAPSHOT_DIRECTORY, |setting| setting.pattern.hidden_directory());
+        let paused_restores = context.volume.pause_restores()?;
         let mut tree = SourceTree {
             kind: TreeKind::of(volume)?,
             root: volume.clone(),
@@ -87,6 +88,7 @@ impl SourceTree {
             TreeKind::CephFs => tree.snapshot_cephfs(volume)?,
             TreeKind::Live => {}
         }
+        drop(paused_restores);
         let shares: Vec<&pb::Share> =
             shares.iter().filter(|share| share.volume == context.volume.id).collect();
         tree.record_limits(&shares);
