@@ -15,7 +15,7 @@ from .remedies import carry_out_remedies
 from .sandbox import Sandbox, publish
 from .status import judge_status
 
-REPORTED_LOG_LINES = 6
+REPORTED_LOG_LINES = 3
 
 
 @dataclasses.dataclass
@@ -63,8 +63,9 @@ def live(program: Path, case: Case, is_verbose: bool) -> Outcome:
             place = traceback.extract_tb(error.__traceback__)[2:][:1]
             outcome.broken_rule = f"{type(error).__name__} in {place[0].name if place else 'a step'}"
             outcome.report = f"{outcome.broken_rule}\n{traceback.format_exc()[-3000:]}"
-        if outcome.broken_rule and life and is_verbose:
+        if outcome.broken_rule and life:
             for log in sorted(life.server.directory.glob("*.log")):
-                lines = log.read_text(errors="replace").splitlines()[-REPORTED_LOG_LINES:]
+                lines = log.read_text(errors="replace").splitlines()
+                lines = [line for line in lines if " INFO " not in line][-REPORTED_LOG_LINES:]
                 outcome.report += "".join(f"\n{log.name}: {line:.400}" for line in lines)
     return outcome

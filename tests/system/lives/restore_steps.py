@@ -1,6 +1,7 @@
 """Restores into the running cluster. Each gives exactly the old files, or changes nothing."""
 
 import dataclasses
+import re
 import subprocess
 
 from ..share_clients import USER
@@ -105,7 +106,7 @@ def judge_outcome(life: Life, order: Order, before: View, done: subprocess.Compl
     changes = differences(before, after, life.excuses)
     if outcome == "refused" and changes:
         raise Violation("a failed restore has changed files", *done.stdout.splitlines()[-2:], *changes)
-    if outcome == "refused" and not may_refuse(life, order, before):
+    if outcome == "refused" and not may_refuse(life, order, before, done.stdout):
         raise Violation("a restore fails without a cause", *done.stdout.splitlines()[-4:])
     # The manual says that devices and root's subvolumes are not restored, and that the command names them.
     foreign = [path for path in {*before, *order.old} if path and path[-1] in NOT_RESTORED]
@@ -135,7 +136,13 @@ def subtree(view: View, top: SharePath) -> View:
     return facts | {(): {name: value for name, value in facts.get((), {}).items() if name != "size limit"}}
 
 
-def may_refuse(life: Life, order: Order, before: View) -> bool:
-    """What clients have done is no reason, unless they have left nothing to restore."""
-    has_subvolume = not order.top and (f"{MADE_BY_ROOT}subvolume",) in {*before, *order.old}
-    return order.top not in order.old or has_subvolume or bool(life.obstacles or life.excuses.rotten)
+def may_refuse(life: Life, order: Order, before: View, output: str) -> bool:
+    """The output must name a cause that exists. What clients have done is none, unless nothing is left to restore."""
+    causes = {
+        "has no ": order.top not in order.old,
+        f"{MADE_BY_ROOT}subvolume": (f"{MADE_BY_ROOT}subvolume",) in {*before, *order.old},
+        "(?i)input/output error": bool(life.excuses.rotten),
+        "(?i)no space left|is full": "volume full" in life.obstacles,
+        "Connection refused|no repository": "target away" in life.obstacles,
+    }
+    return any(exists and re.search(pattern, output) for pattern, exists in causes.items())
