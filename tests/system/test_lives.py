@@ -1,6 +1,7 @@
 """A slice of the generated lives: recorded cases, and a seed for each file system and target. See `lives`."""
 
 import os
+import re
 
 import pytest
 
@@ -16,11 +17,21 @@ RECORDED = {
     "beyond the limit": "btrfs send; set_limit; take_snapshot; repeat_backup_set",
     "wrong clocks": "btrfs send; set_clock; set_clock site=site; wait",
     "thin disk": "btrfs send; trim_thin_disk; wait; trim_thin_disk",
+    "remote time": "btrfs restic; set_metadata year=2400",
 }
 SEEDS = 500
-FIRST_SEED = 1 + int(os.environ.get("TURN", "0")) % (SEEDS // len(SETUPS)) * len(SETUPS)
+# Each of these takes the node most of a minute, so they are left to the long run.
+SLOW_ARGUMENTS = "shape=(longest|most)"
+
+
+def seed_of_turn(setup: int) -> int:
+    seeds = range(1 + setup, 1 + SEEDS, len(SETUPS))
+    quick = [seed for seed in seeds if not re.search(SLOW_ARGUMENTS, str(generate(seed)))]
+    return quick[int(os.environ.get("TURN", "0")) % len(quick)]
+
+
 CASES = {name: Case.parse(text) for name, text in RECORDED.items()}
-CASES |= {f"seed {seed}": generate(seed) for seed in range(FIRST_SEED, FIRST_SEED + len(SETUPS))}
+CASES |= {f"seed {seed}": generate(seed) for seed in map(seed_of_turn, range(len(SETUPS)))}
 
 
 @pytest.fixture(scope="module")
