@@ -1,6 +1,6 @@
 //! Has the restores on each volume that this host serves tidied: interrupted ones ended, and expired files deleted.
 //!
-//! That is a process of its own, so that the mount helper can end it when the volume moves.
+//! The tidying is a process of its own, so that the mount helper can end it when the volume moves.
 
 use std::collections::BTreeMap;
 use std::path::Path;
