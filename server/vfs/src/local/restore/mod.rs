@@ -1,6 +1,6 @@
 //! What root and the node share of a restore: its plan and its phase on the volume, and how both read and write objects.
 //!
-//! Root stages the files, and the node moves them ([`commit`]). All functions block, follow no symbolic link, and take paths of
+//! Root stages the files, and the node moves them (`commit`). All functions block, follow no symbolic link, and take paths of
 //! any length. Names are those of [`crate::byte_names`].
 
 mod commit;
