@@ -10,7 +10,7 @@ from cephfs_lab import open_lab
 # isort: split
 from first_day import said
 
-DOCUMENTS = "/srv/holdfast/projects/documents"
+DOCUMENTS = "/srv/holdfast/archive/documents"
 PATIENCE_SECONDS = 120
 
 
@@ -21,7 +21,8 @@ def main() -> int:
         for host in lab.hosts:
             host.file("/usr/local/bin").mkdir(parents=True, exist_ok=True)
             shutil.copy(shutil.which("restic"), host.file("/usr/local/bin/restic"))
-        first.run(f"""set -e; mkdir {DOCUMENTS}; cd {DOCUMENTS}; echo old >plan; head --bytes 20M /dev/urandom >large
+        first.run(f"""set -e; holdfast share add archive --path archive --create-directory
+            mkdir {DOCUMENTS}; cd {DOCUMENTS}; echo old >plan; head --bytes 20M /dev/urandom >large
             chown -R holdfast: .; sync --file-system .
             holdfast backup set /root/repository --every 1h --limit-rate 4MiB --recovery-key /root/key --yes""")
         # The rate keeps restic from reaching the end before the change.
@@ -31,11 +32,11 @@ def main() -> int:
         assert "holdfast-backup" not in first.run("ls /srv/holdfast/.snap").stdout
         said("a copy is made from a snapshot, and proved")
 
-        first.run("holdfast restore projects documents --backup latest --yes")
+        first.run("holdfast restore archive documents --backup latest --yes")
         assert second.run(f"cat {DOCUMENTS}/plan").stdout == "old\n"
         said("its folder is restored")
 
-        first.run("holdfast backup set /root/repository --every 5s")
+        first.run("holdfast backup set /root/repository --every 5s --yes")
         deadline = time.monotonic() + PATIENCE_SECONDS
         while len(json.loads(first.run("holdfast backup list --json").stdout)) < 4:
             assert time.monotonic() < deadline, "the schedule makes no copies"
