@@ -66,7 +66,8 @@ impl SizeOptions {
             Arc::new(Meter { config, visited: AtomicU64::new(0), failures: Mutex::default() });
         let rows = Arc::new(Mutex::new(rows));
         let start = |method| {
-            let (meter, rows) = (Arc::clone(&meter), Arc::clone(&rows));
+            let meter = Arc::clone(&meter);
+            let rows = Arc::clone(&rows);
             spawn_job(move || pass(&meter, method, &rows))
         };
         let is_table = io::stdout().is_terminal() && !format.is_json();

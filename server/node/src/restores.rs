@@ -80,7 +80,9 @@ async fn look_up(
         Some(name) => locations::child(&staged.dir, name),
         None => locations::of_share_root(&staged.dir),
     };
-    let (file, replace, directory) = (staged.file, staged.replace, staged.is_directory);
+    let file = staged.file;
+    let replace = staged.replace;
+    let directory = staged.is_directory;
     Ok(RestoreStep { id: id.0, file, location, replace, directory })
 }
 

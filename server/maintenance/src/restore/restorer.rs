@@ -92,7 +92,8 @@ impl LockedVolume {
             block_on(async { Ok(connect(&self.config).await?.check_restore(check).await?) })
                 .map_err(unchanged)?;
         }
-        let (share, path_in_share) = (request.share.to_owned(), request.path_in_share.to_owned());
+        let share = request.share.to_owned();
+        let path_in_share = request.path_in_share.to_owned();
         let record = JobRecord::new(share, path_in_share, present.path, request.source.describe());
         let create = || Job::create(self.root.as_fd(), self.owner, record);
         let mut job = self.limits.without(LimitScope::VolumeRoot, create).map_err(unchanged)?;

@@ -202,7 +202,8 @@ impl Staging<'_> {
         part: usize,
     ) -> anyhow::Result<(Rc<OwnedFd>, String)> {
         let mut live = open_directory(self.root, "")?;
-        let (mut path, mut subvolume) = (String::new(), String::new());
+        let mut path = String::new();
+        let mut subvolume = String::new();
         for name in directory.split('/').filter(|name| !name.is_empty()) {
             path = join(&path, name);
             live = open_directory(&live, name).map_err(|errno| in_path(&path, errno))?;

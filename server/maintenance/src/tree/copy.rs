@@ -173,7 +173,8 @@ impl Visitor for Copying<'_> {
         }
         let copier = &mut *self.copier;
         copier.report();
-        let (into, name) = (parent.fd.as_fd(), split_last(entry.path).1);
+        let into = parent.fd.as_fd();
+        let name = split_last(entry.path).1;
         match entry.kind() {
             FileType::Directory => {
                 let source = entry.open()?;
@@ -232,7 +233,8 @@ fn copy_special_file(entry: &Entry<'_>, into: BorrowedFd<'_>, name: &str) -> Res
     } else {
         rustix::fs::mknodat(into, name, entry.kind(), Mode::from_raw_mode(stat.st_mode), 0)?;
     }
-    let (user, group) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+    let user = Uid::from_raw(stat.st_uid);
+    let group = Gid::from_raw(stat.st_gid);
     rustix::fs::chownat(into, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
     let modified = Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as _ };
     let times = Timestamps { last_access: modified, last_modification: modified };

@@ -81,7 +81,9 @@ fn parse_day(name: &str) -> Option<u32> {
         return None;
     }
     let mut fields = name.split('-').map(|field| field.parse().ok());
-    let (year, month, day) = (fields.next()??, fields.next()??, fields.next()??);
+    let year = fields.next()??;
+    let month = fields.next()??;
+    let day = fields.next()??;
     let midnight = DateTime { year, month, day, hour: 0, minute: 0, second: 0 }.to_file_time()?;
     let micros = midnight.0.checked_sub(FileTime::from_unix(0, 0).0)? / 10;
     u32::try_from(u128::from(micros) / DAY.as_micros()).ok()

@@ -70,7 +70,8 @@ async fn make_pass(
     }
     let schedules = node.cluster.state().snapshots().schedules.clone();
     for schedule in schedules.iter().filter(|schedule| schedule.volume == volume) {
-        let (state, now) = (node.cluster.state(), super::now(node));
+        let state = node.cluster.state();
+        let now = super::now(node);
         let interval = schedule.interval_at(now);
         let last = state.scheduled_snapshots(schedule).next();
         if last.is_some_and(|last| {

@@ -75,7 +75,8 @@ pub(super) fn first_physical_offset(fd: BorrowedFd<'_>) -> Result<Option<u64>, E
 
 /// The bytes of a file that no other file or snapshot shares.
 pub(super) fn unshared_bytes(fd: BorrowedFd<'_>) -> Result<u64, Errno> {
-    let (mut start, mut bytes) = (0, 0);
+    let mut start = 0;
+    let mut bytes = 0;
     loop {
         let map = read_extents(fd, &(start..i64::MAX.cast_unsigned()))?;
         let extents = &map.extents[..BATCH_SIZE.min(map.header.mapped_extents as usize)];

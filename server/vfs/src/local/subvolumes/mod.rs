@@ -83,7 +83,8 @@ pub fn snapshot(source: &Path, copy: &Path, access: SnapshotAccess) -> io::Resul
 /// Puts a writable snapshot of `source` at `path` in `tree`, where nothing or an empty directory is. The parent keeps its time.
 pub fn graft(source: &Path, tree: &Path, path: &VolumePath) -> io::Result<()> {
     let (directory, name) = path.split_last().ok_or(Errno::INVAL)?;
-    let (source, parent) = (open(source)?, open_directory(&open(tree)?, directory.as_str())?);
+    let source = open(source)?;
+    let parent = open_directory(&open(tree)?, directory.as_str())?;
     let before = rustix::fs::fstat(&parent)?;
     match rustix::fs::unlinkat(&parent, &*encode_name(name), AtFlags::REMOVEDIR) {
         Ok(()) | Err(Errno::NOENT) => {}
