@@ -366,7 +366,10 @@ async fn follow_advice(host: usize) {
             let record = world.log.volume().and_then(|it| it.host(world.log.node_ids[host]));
             (world.hosts[host].kernel, record.and_then(|it| it.report.obstacle.clone()))
         });
-        let obstacle = obstacle.unwrap_or_default();
+        let mut obstacle = obstacle.unwrap_or_default();
+        if world::with(|world| world.attaches_by_hand) {
+            obstacle = obstacle.replace("drbdadm down", "drbdadm attach");
+        }
         let quoted = obstacle.split('`').skip(1).step_by(2);
         // Nobody overrules a copy by force, and the node keeps running. The model quotes a command that has failed, too.
         let is_advice = |it: &&str| {

@@ -167,8 +167,8 @@ impl VolumeDevice for HelperDevice {
             world.follows(Rule::DiskIsReadBeforeItConnects)
                 && (world.follows(Rule::RejectedCopyIsDistrusted) || effective == policy)
         });
-        let (policy, mark) = (effective, mark.filter(|_| is_read));
-        let reconnect = move |volume: &Volume| volume.reconnect(policy, mark);
+        let mark = mark.filter(|_| is_read);
+        let reconnect = move |volume: &Volume| volume.reconnect(effective, mark);
         request(self.host, async move |helper| helper.in_thread(reconnect).await).await
     }
 

@@ -38,6 +38,8 @@ const REQUEST_TIME: Duration = Duration::from_millis(10);
 pub struct Settings {
     pub disabled_rule: Option<Rule>,
     pub is_traced: bool,
+    /// The administrator attaches a disk to a running resource, although the advice is to take the resource down.
+    pub attaches_by_hand: bool,
 }
 
 #[derive(Default)]
@@ -60,6 +62,7 @@ pub struct Played {
 pub fn play(case: Case, settings: Settings) -> Played {
     runtime::reset();
     world::create(case.device_type, settings.disabled_rule, settings.is_traced);
+    world::with(|world| world.attaches_by_hand = settings.attaches_by_hand);
     let played = Rc::new(RefCell::new(Played::default()));
     let script = direct(case, Rc::clone(&played));
     runtime::run(async {

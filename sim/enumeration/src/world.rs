@@ -41,6 +41,7 @@ pub struct World {
     /// The client sends its next request at once.
     pub is_client_hurried: bool,
     pub disabled_rule: Option<Rule>,
+    pub attaches_by_hand: bool,
     /// How many changes the hosts and the log have made. Faults strike between them.
     pub steps: usize,
     pub last_step_at: Duration,
@@ -65,6 +66,7 @@ pub fn create(device_type: DeviceType, disabled_rule: Option<Rule>, is_traced: b
         oracles: Oracles::default(),
         is_client_hurried: false,
         disabled_rule,
+        attaches_by_hand: false,
         steps: 0,
         last_step_at: Duration::ZERO,
         trace: is_traced.then(String::new),

@@ -86,12 +86,16 @@ class Server(LoopNode):
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output, "pass_fds": [writer]}
             tracer = subprocess.Popen(line, start_new_session=True, **streams)
             os.close(writer)
+            count = 0
             for count, _ in enumerate(trace, 1):
                 if count == point:
                     kill_descendants(tracer.pid)
-            tracer.wait()
+            code = tracer.wait()
+            # strace can fail by itself when a process is killed in the middle of a stop.
+            if code != 0 and count >= point:
+                code = -signal.SIGKILL
             output.seek(0)
-            return subprocess.CompletedProcess(line, tracer.returncode, output.read())
+            return subprocess.CompletedProcess(line, code, output.read())
 
     @contextlib.contextmanager
     def maintenance(self) -> Iterator[subprocess.Popen]:

@@ -125,17 +125,23 @@ impl Volume {
             (Remedy::AskLog, None) => return self.ask_log(),
             (Remedy::Wait, None) => return Ok(()),
         };
-        tracing::warn!(volume = self.id(), reason, "abandoning the mount, whose I/O is suspended");
-        self.abandon()
+        self.abandon_suspended_mount(reason)
     }
 
     fn ask_log(&self) -> Result<(), DeviceError> {
-        // Without an epoch or a disk, the mount shows as unusable, and the node abandons it.
         if self.queries.epoch().is_some() && self.driver.prepare_to_write_alone()? {
             tracing::info!(volume = self.id(), "no fence-peer handler is waiting: asking the log");
             *self.own_query.lock() = Some(self.queries.raise());
+        } else if self.is_suspended()? {
+            // The node cannot abandon the mount while its orderly detach waits for the suspended I/O.
+            return self.abandon_suspended_mount("this host has no grant or no disk to go on with");
         }
         Ok(())
+    }
+
+    fn abandon_suspended_mount(&self, reason: &str) -> Result<(), DeviceError> {
+        tracing::warn!(volume = self.id(), reason, "abandoning the mount, whose I/O is suspended");
+        self.abandon()
     }
 
     fn take_own_answer(&self) -> Option<OwnershipAnswer> {

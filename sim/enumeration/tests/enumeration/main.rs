@@ -28,8 +28,9 @@ fn no_fault_and_no_pair_of_faults_violates_an_oracle() {
     let _product = UNCHANGED_PRODUCT.read();
     let reports_before = inconsistency::count();
     let choice = std::env::var("HOLDFAST_ENUMERATION").ok();
-    let search =
-        Search { settings: Settings { disabled_rule: rules::disable_chosen(), is_traced: false } };
+    let search = Search {
+        settings: Settings { disabled_rule: rules::disable_chosen(), ..Settings::default() },
+    };
     let results = match choice.as_deref().map(|text| (text, text.split_once('/'))) {
         None => search.run(SLICE),
         Some(("all", _)) => search.run(Coverage { single_stride: 1, pair_stride: 1, ..SLICE }),
@@ -97,12 +98,27 @@ fn rare_pairs_violate_no_oracle() {
         "drbd serving+0 owner-data-disk:returns-invalidated repair+2 standby-data-disk:stops",
         // A copy that has stayed connected while its node was replaced gets a mark at once.
         "drbd serving+0 standby-log-disk:returns-empty repair+1 standby-data-disk:returns-minute-old",
+        // A primary that has not served yet advises no attach by the mark of an earlier request.
+        "drbd stopping+7 switch:stops nested standby-data-disk:returns-minute-old",
+        // A host with a new node id connects while the newer copy is unknown.
+        "drbd resynchronizing+8 owner-data-disk:stops rest owner-log-disk:returns-empty",
+        "drbd serving+0 owner-log-disk:returns-empty reaction+10 standby-data-disk:hangs-and-fails",
+        // A restarted helper abandons a suspended mount that has lost its disk during an orderly detach.
+        "drbd moving+1 owner-data-disk:hangs-and-fails reaction+8 owner-helper:hangs-and-fails",
         // An owner that writes nothing gives a failed disk up.
         "shared-disk serving+0 volume:is-full rest owner-storage-path:stops",
     ] {
         let played = play(case.parse().unwrap(), Settings::default());
         assert!(played.violation.is_none(), "{case}: {:?}", played.violation);
     }
+}
+
+#[test]
+fn a_restored_disk_that_is_attached_by_hand_is_overwritten() {
+    let _product = UNCHANGED_PRODUCT.read();
+    let case = "drbd serving standby-data-disk:returns-minute-old".parse().unwrap();
+    let (_, played) = show(case, Settings { attaches_by_hand: true, ..Settings::default() });
+    assert!(played.violation.is_none() && played.trace.contains("drbdsetup invalidate"));
 }
 
 fn show(case: Case, settings: Settings) -> (Case, Played) {

@@ -92,7 +92,7 @@ fn check(
 }
 
 fn violated(case: Case, disabled_rule: Option<Rule>) -> Option<Oracle> {
-    play(case, Settings { disabled_rule, is_traced: false }).violation.map(|it| it.oracle)
+    play(case, Settings { disabled_rule, ..Settings::default() }).violation.map(|it| it.oracle)
 }
 
 #[test]

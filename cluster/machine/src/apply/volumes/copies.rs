@@ -79,12 +79,14 @@ impl MovingVolume {
     pub(super) fn review_new_host(&mut self, node: NodeId) {
         // Founders, and the hosts of a recovered cluster, have to connect so that the device compares their copies.
         let is_founder = self.generation.is_none() && !self.has_current_data();
+        // A rejected copy connects only to a server, and there is none until the device has compared both copies.
+        let is_awaited = self.is_newer_copy_unknown;
         let progress = self.progress;
         let Some(host) = self.host_mut(node).filter(|host| host.report.is_replicated) else {
             return;
         };
         // A copy that is connected already has stayed so while the host's node was replaced.
-        if host.report.is_confirmed_by_peer {
+        if host.report.is_confirmed_by_peer || is_awaited {
             host.progress = progress;
         } else if !is_founder {
             (host.copy, host.progress) = (CopyStatus::Rejected, progress);

@@ -18,14 +18,32 @@ const EMPTY_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 pub struct BackingDisk {
     layout: Option<Layout>,
     is_attached: bool,
-    /// Whether the last probe has found DRBD's metadata. Known only while the disk is not attached.
-    has_metadata: Option<bool>,
-    /// The mark of the node's last request to connect. `None` before the first request.
-    required_mark: Option<Option<DiskMark>>,
-    /// Whether the last probe has found that mark. Known only while a disk with metadata is not attached.
-    has_mark: Option<bool>,
+    content: DetachedContent,
+    requirement: Requirement,
     /// When and why the last start of the resource has failed.
     start_failure: Option<(Instant, DeviceError)>,
+}
+
+/// What the last probe has found on a disk that is not attached.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum DetachedContent {
+    #[default]
+    Unknown,
+    NoMetadata,
+    /// The disk has metadata, and the node has yet to name the mark.
+    NotCompared,
+    BelowMark,
+    Usable,
+}
+
+/// What the node has asked of the disk since it was last attached. The mark of an earlier request may be long outdated.
+#[derive(Clone, Copy, Default)]
+enum Requirement {
+    #[default]
+    Unknown,
+    Known {
+        mark: Option<DiskMark>,
+    },
 }
 
 /// From the configuration files.
@@ -41,7 +59,9 @@ impl BackingDisk {
         self.is_attached =
             status.is_some_and(|it| !matches!(it.disk, Disk::Missing | Disk::Unknown));
         if self.is_attached {
-            (self.has_metadata, self.has_mark, self.start_failure) = (None, None, None);
+            self.content = DetachedContent::Unknown;
+            self.requirement = Requirement::Unknown;
+            self.start_failure = None;
         }
     }
 
@@ -50,7 +70,7 @@ impl BackingDisk {
     }
 
     pub fn note_required_mark(&mut self, mark: Option<DiskMark>) {
-        self.required_mark = Some(mark);
+        self.requirement = Requirement::Known { mark };
     }
 
     pub fn path(&self) -> Option<PathBuf> {
@@ -58,7 +78,11 @@ impl BackingDisk {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.has_metadata == Some(false)
+        self.content == DetachedContent::NoMetadata
+    }
+
+    pub fn is_below_mark(&self) -> bool {
+        self.content == DetachedContent::BelowMark
     }
 
     pub fn is_start_due(&self, now: Instant) -> bool {
@@ -68,11 +92,12 @@ impl BackingDisk {
 
     /// The obstacle of a resource that is down (`None`) or has no disk. Only its repair stands in backticks.
     pub fn obstacle(&self, resource: &str, status: Option<&Status>) -> String {
+        use DetachedContent::{BelowMark, NoMetadata, NotCompared, Usable};
         let disk =
             self.path().map_or("its disk".to_owned(), |it| format!("its disk {}", it.display()));
         let is_primary = status.is_some_and(|status| status.is_primary);
-        let problem = match (self.has_metadata, status.filter(|it| !it.is_half_started())) {
-            (Some(false), _) => format!(
+        let problem = match (self.content, status.filter(|it| !it.is_half_started())) {
+            (NoMetadata, _) => format!(
                 "cannot use {disk}, which has no DRBD metadata. If that is a new disk, run `drbdadm create-md \
                  {resource}`{}. It is then filled from the other host",
                 if is_primary {
@@ -82,16 +107,16 @@ impl BackingDisk {
                 }
             ),
             // DRBD cannot resolve a split brain by an attach while it is connected.
-            (Some(true), Some(_)) if !is_primary => format!(
+            (NotCompared | BelowMark | Usable, Some(_)) if !is_primary => format!(
                 "has lost {disk}, which can be read again. Check the kernel log. To go on with this disk, run `drbdadm \
                  down {resource}`. The node then starts the resource with it"
             ),
             // An attach on a connected primary starts the resynchronization at once, so the advice waits for the comparison.
-            (Some(true), Some(_)) if self.has_mark == Some(false) => format!(
+            (BelowMark, Some(_)) => format!(
                 "has lost {disk}, which now has older data than before. To fill it from the other host, run `drbdadm \
                  create-md --force {resource}` and `drbdadm attach {resource}`"
             ),
-            (Some(true), Some(_)) if self.has_mark == Some(true) => format!(
+            (Usable, Some(_)) => format!(
                 "has lost {disk}, which can be read again. Check the kernel log. To go on with this disk, run `drbdadm \
                  attach {resource}`"
             ),
@@ -123,26 +148,26 @@ impl DrbdDriver {
 
     pub(super) fn probe_backing_disk(&self, disk: &Path) -> Result<(), DeviceError> {
         let outcome = self.host.probe(disk).and_then(|()| self.read_detached_disk());
-        let mut known = self.backing_disk.lock();
-        (known.has_metadata, known.has_mark) = outcome.clone().unwrap_or_default();
+        self.backing_disk.lock().content = outcome.clone().unwrap_or_default();
         outcome.map(drop)
     }
 
-    /// Whether the disk has metadata, and whether it has the required mark.
-    fn read_detached_disk(&self) -> Result<(Option<bool>, Option<bool>), DeviceError> {
-        let (layout, required_mark) = {
+    fn read_detached_disk(&self) -> Result<DetachedContent, DeviceError> {
+        let (layout, requirement) = {
             let known = self.backing_disk.lock();
-            (known.layout.clone().filter(|_| !known.is_attached), known.required_mark)
+            (known.layout.clone().filter(|_| !known.is_attached), known.requirement)
         };
-        let Some(layout) = layout else { return Ok((None, None)) };
+        let Some(layout) = layout else { return Ok(DetachedContent::Unknown) };
         let metadata = metadata::read(self.host, &layout.metadata_disk, &layout.metadata_index)?;
-        let has_mark = match (metadata, required_mark) {
-            (Metadata::Used, Some(mark)) => Some(self.has_reached(mark)?),
-            // DRBD copies all blocks to such a disk.
-            (Metadata::New, _) => Some(true),
-            (Metadata::Missing | Metadata::Used, _) => None,
-        };
-        Ok((Some(metadata != Metadata::Missing), has_mark))
+        Ok(match (metadata, requirement) {
+            (Metadata::Missing, _) => DetachedContent::NoMetadata,
+            (Metadata::Used, Requirement::Unknown) => DetachedContent::NotCompared,
+            (Metadata::Used, Requirement::Known { mark }) if !self.has_reached(mark)? => {
+                DetachedContent::BelowMark
+            }
+            // DRBD copies all blocks to a new disk.
+            (Metadata::Used | Metadata::New, _) => DetachedContent::Usable,
+        })
     }
 
     pub(super) fn is_disk_new(&self) -> Result<bool, DeviceError> {
@@ -193,23 +218,23 @@ mod tests {
         );
         assert_eq!(commands(&disk, Some(&status)), [""; 0]);
 
-        disk.has_metadata = Some(true);
+        disk.content = DetachedContent::NotCompared;
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm down r0"]);
         assert_eq!(commands(&disk, None), [""; 0]);
         assert!(disk.is_start_due(Instant::now()));
 
-        disk.has_metadata = Some(false);
+        disk.content = DetachedContent::NoMetadata;
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm create-md r0"]);
         assert_eq!(commands(&disk, None), ["drbdadm create-md r0"]);
         assert!(!disk.is_start_due(Instant::now()));
         status.is_primary = true;
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm create-md r0", "drbdadm attach r0"]);
 
-        disk.has_metadata = Some(true);
+        disk.content = DetachedContent::NotCompared;
         assert_eq!(commands(&disk, Some(&status)), [""; 0]);
-        disk.has_mark = Some(true);
+        disk.content = DetachedContent::Usable;
         assert_eq!(commands(&disk, Some(&status)), ["drbdadm attach r0"]);
-        disk.has_mark = Some(false);
+        disk.content = DetachedContent::BelowMark;
         assert_eq!(commands(&disk, Some(&status))[0], "drbdadm create-md --force r0");
     }
 }

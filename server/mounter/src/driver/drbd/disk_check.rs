@@ -14,6 +14,10 @@ impl DrbdDriver {
         mark: Option<DiskMark>,
     ) -> Result<(CopyPolicy, Option<DiskFinding>), DeviceError> {
         use CopyPolicy::{Discard, Isolate, Keep, Outdate, Overwrite};
+        // An administrator may attach the disk while the resource is connected, which starts the resynchronization at once.
+        if !status.is_primary && policy == Discard && self.backing_disk.lock().is_below_mark() {
+            return Ok((Isolate, Some(DiskFinding::Restored)));
+        }
         // A mount has compared the disk of a primary.
         if status.is_primary || status.connection == Connection::Connected {
             return Ok((policy, None));
