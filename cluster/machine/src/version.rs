@@ -52,6 +52,11 @@ impl ClusterCommand {
             | ClearSuspicion { .. }
             | FenceNode { .. } => FIRST,
             ReportVolumes { .. } => RELEASE_0_3,
+            PutShare { settings, .. } | ImportShare { settings, .. }
+                if settings.policy.home_limit.is_some() =>
+            {
+                RELEASE_0_6
+            }
             ChangeVolume {
                 step:
                     VolumeStep::RecordProgress { .. }

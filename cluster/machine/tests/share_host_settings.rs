@@ -7,7 +7,7 @@ use holdfast_machine::command::{
     ClusterCommand, Command, DirectoryLeases, SharePolicy, ShareSettings,
 };
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::version::NEWEST;
+use holdfast_machine::version::{NEWEST, RELEASE_0_5};
 
 fn share() -> ShareSettings {
     ShareSettings { name: "inbox".to_owned(), ..ShareSettings::default() }
@@ -73,4 +73,20 @@ fn settings_for_former_samba_servers_are_stored() {
         assert_eq!(replica.apply(put), Outcome::Done);
         assert_eq!(replica.state.share_by_name("inbox").unwrap().settings, settings);
     }
+}
+
+#[test]
+fn a_home_limit_needs_home_directories_and_updated_nodes() {
+    let put = |home_directories| {
+        let policy =
+            SharePolicy { home_directories, home_limit: Some(1 << 30), ..SharePolicy::default() };
+        let settings = ShareSettings { policy, ..share() };
+        Command::Cluster(ClusterCommand::PutShare { settings, replace: false })
+    };
+    assert!(!put(true).is_supported_in(RELEASE_0_5));
+    let mut replica = TestReplica::at_version(NEWEST);
+    assert_eq!(replica.apply(put(false)), Outcome::Refused(CommandRefusal::InvalidParameter));
+    assert_eq!(replica.apply(put(true)), Outcome::Done);
+    let stored = &replica.state.share_by_name("inbox").unwrap().settings;
+    assert_eq!(stored.policy.home_limit, Some(1 << 30));
 }

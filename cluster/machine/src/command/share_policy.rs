@@ -58,6 +58,8 @@ pub struct SharePolicy {
     pub delete_forbidden_names: bool,
     /// With strict permissions, an ACL that Samba wrote still applies after a change of owner, mode or POSIX ACL.
     pub keep_acls_after_chmod: bool,
+    /// Like `size_limit`, for each home directory.
+    pub home_limit: Option<u64>,
 }
 
 /// Why a share cannot have a policy.
@@ -73,6 +75,8 @@ pub enum InvalidPolicy {
         "the domain of home directories is a NetBIOS name of 1 to {NETBIOS_NAME_CHARS_MAX} characters, such as EXAMPLE"
     )]
     HomeDomain,
+    #[error("a limit for each home directory needs a share with home directories")]
+    HomeLimit,
     #[error("a size limit is between 1 MiB and 4 EiB; name the unit, as in 500GiB")]
     SizeLimit(&'static str),
     #[error("DFS link {0:?}: {1}")]
@@ -95,6 +99,7 @@ impl InvalidPolicy {
             InvalidPolicy::AclXattrRules => "acl_xattr_rules",
             InvalidPolicy::KeepAclsAfterChmod => "keep_acls_after_chmod",
             InvalidPolicy::HomeDomain => "home_domain",
+            InvalidPolicy::HomeLimit => "home_limit",
             InvalidPolicy::DfsLink(..) => "dfs_links",
             InvalidPolicy::RecycleDays => "recycle_days",
             InvalidPolicy::SizeLimit(key)
@@ -126,9 +131,14 @@ impl SharePolicy {
         if self.home_domain.as_deref().is_some_and(|domain| !is_netbios_name(domain)) {
             problems.push(InvalidPolicy::HomeDomain);
         }
-        for (key, limit) in
-            [("size_limit", self.size_limit), ("time_machine_limit", self.time_machine_limit)]
-        {
+        if self.home_limit.is_some() && !self.home_directories {
+            problems.push(InvalidPolicy::HomeLimit);
+        }
+        for (key, limit) in [
+            ("size_limit", self.size_limit),
+            ("time_machine_limit", self.time_machine_limit),
+            ("home_limit", self.home_limit),
+        ] {
             if limit.is_some_and(|bytes| !(1 << 20..=1 << 62).contains(&bytes)) {
                 problems.push(InvalidPolicy::SizeLimit(key));
             }

@@ -73,6 +73,8 @@ pub(super) struct ShareSection {
     size_limit: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     home_directories: bool,
+    #[serde(default, with = "size", skip_serializing_if = "is_default")]
+    home_limit: Option<u64>,
     #[serde(default, with = "networks", skip_serializing_if = "is_default")]
     allowed_networks: Vec<IpNet>,
     #[serde(default, with = "networks", skip_serializing_if = "is_default")]
@@ -155,6 +157,7 @@ impl ShareSection {
             directory_leases: settings.directory_leases,
             size_limit: settings.policy.size_limit,
             home_directories: settings.policy.home_directories,
+            home_limit: settings.policy.home_limit,
             allowed_networks: settings.policy.allowed_networks.clone(),
             denied_networks: settings.policy.denied_networks.clone(),
             recycle_days: settings.policy.recycle_days,
@@ -271,6 +274,7 @@ impl ShareSection {
             policy: SharePolicy {
                 size_limit: self.size_limit,
                 home_directories: self.home_directories,
+                home_limit: self.home_limit,
                 allowed_networks: self.allowed_networks.clone(),
                 denied_networks: self.denied_networks.clone(),
                 recycle_days: self.recycle_days,

@@ -57,6 +57,9 @@ pub(super) struct PolicyOptions {
     /// Show each user only a subdirectory with that user's name, which is created on first use
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     home_directories: Option<bool>,
+    /// The size of the disk that each user sees in a share of home directories, such as 20GiB. A quota enforces it as with --size-limit
+    #[arg(long, group = "ShareChanges", value_name = "SIZE|none", value_parser = |text: &str| parse_optional(text, parse_size))]
+    home_limit: Option<OptionalNumber<u64>>,
     /// Let users reach the share under their own names, as in //server/jane [default: the first share with home directories]
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     by_user_name: Option<bool>,
@@ -137,6 +140,7 @@ impl PolicyOptions {
             hidden_names: list(self.hidden_names, old.hidden_names),
             forbidden_names: list(self.forbidden_names, old.forbidden_names),
             home_directories: self.home_directories.unwrap_or(old.home_directories),
+            home_limit: self.home_limit.map_or(old.home_limit, |new| new.0),
             unlisted: self.unlisted.unwrap_or(old.unlisted),
             strict_permissions: self.strict_permissions.unwrap_or(old.strict_permissions),
             acl_xattr_rules: self.acl_xattr_rules.unwrap_or(old.acl_xattr_rules),
@@ -171,6 +175,7 @@ pub(super) fn describe(share: &pb::Share) -> Vec<String> {
         list("hidden names", &policy.hidden_names),
         list("forbidden names", &policy.forbidden_names),
         flag("home directories", policy.home_directories),
+        policy.home_limit.map(|bytes| format!("home limit {}", format_size(bytes))),
         flag("by user name", policy.by_user_name == Some(true)),
         flag("not by user name", policy.by_user_name == Some(false)),
         policy.home_domain.as_ref().map(|domain| format!("home domain {domain}")),
@@ -204,6 +209,7 @@ pub(super) fn to_json(share: &pb::Share) -> Value {
         "hidden_names": policy.hidden_names,
         "forbidden_names": policy.forbidden_names,
         "home_directories": policy.home_directories,
+        "home_limit": policy.home_limit,
         "unlisted": policy.unlisted,
         "strict_permissions": policy.strict_permissions,
         "acl_xattr_rules": policy.acl_xattr_rules,

@@ -174,6 +174,7 @@ impl StateTransition<'_> {
             continuously_available: false,
             policy: SharePolicy {
                 size_limit: None,
+                home_limit: None,
                 time_machine_limit: None,
                 recycle_days: None,
                 scale_out: false,
