@@ -82,6 +82,8 @@ pub enum CommandRefusal {
     /// Not every node supports the required version of the state machine, or the joining node does not support the
     /// active one.
     OldVersion,
+    /// Another administrator has changed the share since the author of the command read it.
+    ChangedMeanwhile,
 }
 
 /// The lease as the response to a CREATE describes it.

@@ -57,6 +57,8 @@ impl ClusterCommand {
             {
                 RELEASE_0_6
             }
+            IfShareUnchanged { command, .. } => command.required_version().max(RELEASE_0_6),
+            AddConsoleToken { token } if token.administers => RELEASE_0_6,
             ChangeVolume {
                 step:
                     VolumeStep::RecordProgress { .. }

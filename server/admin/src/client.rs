@@ -4,19 +4,15 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use holdfast_cluster::ports::RandomSource;
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_host::random::HostRandom;
-use holdfast_proto::auth::kerberos_keys::kerberos_keys;
-use holdfast_proto::auth::ntlmv2::NtHash;
 use tokio::net::UnixStream;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use super::pb;
 use super::pb::admin_client::AdminClient as Stub;
 use super::socket::{AdminSocket, MESSAGE_BYTES_MAX};
 use super::watched_channel::WatchedChannel;
+use super::{passwords, pb};
 
 /// Longer than the node itself waits for a quorum.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -130,13 +126,8 @@ impl AdminClient {
         password: &str,
         sids: Option<pb::Sids>,
     ) -> AdminResult<()> {
-        let nt_hash = NtHash::of_password(password).expose().to_vec();
-        let salt = u128::from(HostRandom.next_u64()) << 64 | u128::from(HostRandom.next_u64());
-        let kerberos_keys = kerberos_keys(password, salt).to_vec();
-        let name = name.to_owned();
-        let disabled = None;
         let request =
-            pb::PutUserRequest { put: put.into(), name, nt_hash, sids, disabled, kerberos_keys };
+            pb::PutUserRequest { sids, ..passwords::put_user_request(put, name, password) };
         self.stub.put_user(request).await?;
         Ok(())
     }
@@ -198,7 +189,7 @@ impl AdminClient {
 
     /// Every user, by name.
     pub async fn users(&mut self) -> AdminResult<Vec<pb::User>> {
-        let list = self.stub.list_users(pb::ListUsersRequest {}).await?.into_inner();
+        let list = self.stub.list_users(pb::ListUsersRequest::default()).await?.into_inner();
         self.record_staleness(list.as_of_micros);
         Ok(list.users)
     }
@@ -234,7 +225,7 @@ impl AdminClient {
 
     /// Who may use a share.
     pub async fn share_access(&mut self, share: &str) -> AdminResult<pb::ShareAccessReply> {
-        let request = pb::ShareAccessRequest { share: share.to_owned() };
+        let request = pb::ShareAccessRequest { share: share.to_owned(), entries_only: false };
         Ok(self.stub.share_access(request).await?.into_inner())
     }
 
@@ -445,7 +436,11 @@ impl AdminClient {
 
     /// Whether the storage enforces the size limit of a share.
     pub async fn share_quota(&mut self, share: String) -> AdminResult<pb::ShareQuotaReply> {
-        Ok(self.stub.share_quota(pb::ShareAccessRequest { share }).await?.into_inner())
+        Ok(self
+            .stub
+            .share_quota(pb::ShareAccessRequest { share, entries_only: true })
+            .await?
+            .into_inner())
     }
 
     /// The access control list of `SHARE/PATH`, after an optional change.
@@ -482,7 +477,7 @@ impl AdminClient {
 
     /// Revokes a token on all nodes.
     pub async fn remove_console_token(&mut self, name: String) -> AdminResult<()> {
-        self.stub.remove_console_token(pb::ConsoleToken { name, read_only: false }).await?;
+        self.stub.remove_console_token(pb::ConsoleToken { name, ..Default::default() }).await?;
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! The HTTP server of the metrics page and the console: one request for each connection, and limits on all of them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,10 +13,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
+use crate::AdminService;
 use crate::connection_slots::{ConnectionSlots, RequestMark};
 
 /// How long a client may take to send its request.
@@ -30,10 +34,36 @@ const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 pub type HttpResponse = Response<Full<Bytes>>;
 
+/// Why the console or the metrics page cannot be used, by the key of the configuration file. The node reports these to all members.
+#[derive(Default)]
+pub struct HttpTroubles(Mutex<BTreeMap<String, String>>);
+
+impl HttpTroubles {
+    /// True for the texts that [`HttpTroubles::all`] returns.
+    pub(crate) fn includes(trouble: &str) -> bool {
+        ["console.", "metrics."].iter().any(|section| trouble.starts_with(section))
+    }
+
+    pub(crate) fn all(&self) -> Vec<String> {
+        self.0.lock().iter().map(|(key, trouble)| format!("{key}: {trouble}")).collect()
+    }
+
+    /// Does nothing before the node has joined, so a trouble must be reported for as long as it lasts.
+    pub(crate) fn report(service: &AdminService, key: &str, trouble: Option<String>) {
+        let Ok(joined) = service.joined() else { return };
+        let mut troubles = joined.http_troubles.0.lock();
+        match trouble {
+            Some(trouble) => troubles.insert(key.to_owned(), trouble),
+            None => troubles.remove(key),
+        };
+    }
+}
+
 /// Serves connections until the process exits. Errors are logged and never stop the node.
 ///
 /// `section` is that of the configuration file.
 pub async fn listen<F>(
+    service: Arc<AdminService>,
     section: &'static str,
     address: SocketAddr,
     connections_max: usize,
@@ -42,13 +72,21 @@ pub async fn listen<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let mut slots = ConnectionSlots::new(connections_max);
+    let key = format!("{section}.listen");
     let listener = loop {
         match TcpListener::bind(address).await {
             Ok(listener) => break listener,
-            Err(error) => tracing::warn!(%address, %error, "{section}.listen cannot be used"),
+            Err(error) => {
+                tracing::warn!(%address, %error, "{key} cannot be used");
+                let trouble = format!(
+                    "{address} cannot be used: {error}. Free the port, or correct the address"
+                );
+                HttpTroubles::report(&service, &key, Some(trouble));
+            }
         }
         sleep(LISTEN_RETRY_DELAY).await;
     };
+    HttpTroubles::report(&service, &key, None);
     tracing::info!(%address, "serving {section}");
     loop {
         let (stream, peer) = match listener.accept().await {

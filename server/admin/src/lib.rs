@@ -29,6 +29,7 @@ pub mod monitoring;
 pub mod moving_volumes;
 mod names;
 mod nodes;
+mod passwords;
 mod peer_responder;
 pub mod policy_values;
 mod privileges;
@@ -39,7 +40,7 @@ mod service;
 mod sessions;
 mod settings;
 mod share_access;
-
+mod share_revision;
 mod size_limit;
 mod snapshot_records;
 mod socket;
@@ -53,13 +54,16 @@ pub use audit::{ActionOutcome, AdminAction, AuditActor, access_name};
 pub use client::{AdminClient, AdminError};
 pub use contacts::{MemberContacts, monitor_members};
 pub use doctor::finding_from_proto as finding_from_wire;
+pub use http::HttpTroubles;
 pub use maintenance::LatestMaintenanceReport;
 pub use names::{
     InvalidName, check_group_name, check_share_name, check_stored_user_name, check_user_name,
 };
+pub use passwords::{InvalidPassword, check_password};
 pub use peer_responder::AdminPeerResponder;
 pub use restores::home_directory_name;
 pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
+pub use share_revision::CHANGED_MEANWHILE;
 pub use socket::{AdminSocket, ServeError, serve};
 pub use state_view::{PreJoinState, format_timestamp};
 pub use volumes::MISSING_DIRECTORY;

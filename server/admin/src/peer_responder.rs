@@ -52,6 +52,7 @@ impl PeerHandler for AdminPeerResponder {
 /// What this node reports about itself.
 pub(crate) fn report(joined: &JoinedNode) -> Serving {
     let mut report = peer_requests::serving_report(&joined.node);
+    report.troubles.extend(joined.http_troubles.all());
     let lost = contacts::voters_in_state(joined, State::Lost);
     report.lost_voters = lost.iter().map(|node| node.0).collect();
     let maintenance = joined.maintenance.get(joined.node.clock.boot());

@@ -28,6 +28,7 @@ pub(super) fn refusal_status(refusal: CommandRefusal, subject: &str) -> Status {
         CommandRefusal::NodeGone => Status::failed_precondition(format!(
             "{subject}: this node is an arbiter, or has left the cluster. Run the command on a host that serves clients"
         )),
+        CommandRefusal::ChangedMeanwhile => crate::share_revision::changed_meanwhile(subject),
         other => Status::failed_precondition(format!("{subject}: the cluster refuses ({other:?})")),
     }
 }
@@ -41,6 +42,16 @@ pub(super) fn share_removal_status(refusal: CommandRefusal, name: &str) -> Statu
              `holdfast file close NUMBER` closes it"
         )),
         other => refusal_status(other, &format!("share \"{name}\"")),
+    }
+}
+
+/// The gRPC status for a read that no leader has confirmed. Nothing was submitted.
+pub(super) fn read_error_status(error: SubmitError) -> Status {
+    match error {
+        SubmitError::Unknown => Status::unavailable(
+            "the cluster has no quorum now, or is too slow; `holdfast status` shows the cause",
+        ),
+        SubmitError::Ended => submit_error_status(error),
     }
 }
 

@@ -34,7 +34,9 @@ use super::audit::AdminAction;
 use super::monitoring::LogMetrics;
 use super::names::check_group_name;
 use super::pb::admin_server::Admin;
-use super::refusals::{refusal_status, share_removal_status, submit_error_status};
+use super::refusals::{
+    read_error_status, refusal_status, share_removal_status, submit_error_status,
+};
 use super::status::{status_after_join, status_before_join};
 use super::{acl, console, drill, privileges};
 use super::{
@@ -42,6 +44,7 @@ use super::{
     sessions, share_access, users,
 };
 use crate::access_explanation;
+use crate::share_revision;
 use crate::state_view::{self, PreJoinState, StateView};
 
 /// The result of a call of the admin protocol.
@@ -148,7 +151,7 @@ impl AdminService {
 
     /// Waits until the replica has applied everything that was acknowledged before.
     pub(super) async fn catch_up(&self) -> Result<(), Status> {
-        self.cluster()?.read_index().await.map_err(submit_error_status)
+        self.cluster()?.read_index().await.map_err(read_error_status)
     }
 
     /// The state with everything that was acknowledged before.
@@ -216,12 +219,11 @@ impl Admin for AdminService {
         self.submit(ClusterCommand::RemoveUser { name }, &subject).await
     }
 
-    async fn list_users(&self, _: Request<pb::ListUsersRequest>) -> Reply<pb::UserList> {
+    async fn list_users(&self, request: Request<pb::ListUsersRequest>) -> Reply<pb::UserList> {
         let view = self.read_state().await?;
-        let state = &view.state;
-        let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
         let as_of_micros = view.stale_since_micros();
-        Ok(Response::new(pb::UserList { as_of_micros, ..users::list(state, cluster_id) }))
+        let list = users::list(&view.state, request.get_ref())?;
+        Ok(Response::new(pb::UserList { as_of_micros, ..list }))
     }
 
     async fn import_users(&self, request: Request<pb::ImportUsersRequest>) -> Reply<pb::Done> {
@@ -282,12 +284,17 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ChangeShareAccessRequest>,
     ) -> Reply<pb::Done> {
-        self.catch_up().await?;
+        let state = self.current_state().await?;
         let request = request.into_inner();
         let name = request.share.clone();
+        if let Some(share) = state.share_by_name(&name) {
+            share_revision::ensure_seen(request.revision, &share.access, &name)?;
+        }
+        // Without a revision, the author has read nothing, and changes only the entries that the request names.
+        let seen = (request.revision != 0).then_some(&*state);
         let command = share_access::change_command(&self.joined()?.node, request).await?;
-        self.submit_with(command, |refusal| share_access::change_refusal_status(refusal, &name))
-            .await
+        let explain_refusal = |refusal| share_access::change_refusal_status(refusal, &name);
+        self.submit_after_reading(seen, command, explain_refusal).await
     }
 
     async fn share_access(
@@ -295,7 +302,7 @@ impl Admin for AdminService {
         request: Request<pb::ShareAccessRequest>,
     ) -> Reply<pb::ShareAccessReply> {
         self.catch_up().await?;
-        let reply = share_access::list(&self.joined()?.node, &request.get_ref().share).await;
+        let reply = share_access::list(&self.joined()?.node, request.get_ref()).await;
         reply.map(Response::new)
     }
 
@@ -505,8 +512,10 @@ impl Admin for AdminService {
     ) -> Reply<pb::DrainNodeReply> {
         self.catch_up().await?;
         let drained = nodes::drain_and_warn(self.joined()?, request.get_ref()).await?;
-        let pb::DrainNodeRequest { node, force, .. } = *request.get_ref();
-        self.audit_once(AdminAction::on_node("drain node", node, &[("force", force)])).await;
+        let pb::DrainNodeRequest { node, force, has_begun } = *request.get_ref();
+        if !has_begun {
+            self.audit_once(AdminAction::on_node("drain node", node, &[("force", force)])).await;
+        }
         Ok(Response::new(drained))
     }
 

@@ -1,6 +1,6 @@
 //! Who may use a share, as administrators see and change it.
 
-use holdfast_auth::{DomainNameCache, cluster_sid, groups_of_user, sid_of_user};
+use holdfast_auth::{DomainNameCache, GroupIndex, cluster_sid, groups_of_user, sid_of_user};
 use holdfast_cluster::command::{ClusterCommand, ShareEntry};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, limits};
@@ -151,7 +151,9 @@ impl<'a> PrincipalResolver<'a> {
     pub(super) fn resolve_sid(&self, sid: &Sid) -> Option<String> {
         let cluster_id = self.identity.cluster_id;
         let mut users = self.state.users();
-        match users.find(|user| cluster_sid(cluster_id, user.rid) == *sid) {
+        let rid = sid.sub_authorities.last();
+        match users.find(|user| Some(&user.rid) == rid && cluster_sid(cluster_id, user.rid) == *sid)
+        {
             Some(user) => Some(built_in_names::name_in_rules(&user.settings.name)),
             None => self.with_context(|facts| {
                 let found = principals::by_sid(facts, sid)?;
@@ -231,7 +233,11 @@ pub(super) fn change_refusal_status(refusal: CommandRefusal, share: &str) -> Sta
 }
 
 /// The entries of a share, and the resulting access of each user of the cluster.
-pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessReply, Status> {
+pub(super) async fn list(
+    node: &Node,
+    request: &pb::ShareAccessRequest,
+) -> Result<pb::ShareAccessReply, Status> {
+    let share = &request.share;
     let state = node.cluster.state();
     let resolver = PrincipalResolver::new(&state, node)?;
     let share = state
@@ -245,9 +251,10 @@ pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessRepl
         denied: entry.denied,
     };
     let cluster_id = resolver.identity.cluster_id;
-    let users = state.users().map(|user| {
+    let index = GroupIndex::new(&state);
+    let users = state.users().take_while(|_| !request.entries_only).map(|user| {
         let sid = sid_of_user(cluster_id, user);
-        let groups = groups_of_user(&state, cluster_id, user);
+        let groups = index.groups_of_user(cluster_id, user);
         let token = AccessToken::new(&sid, &groups).with_grants(privilege_grants(&state));
         let applies =
             share.access.iter().zip(1..).filter(|(entry, _)| token.contains_sid(&entry.sid));
@@ -261,6 +268,7 @@ pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessRepl
         share: share.settings.name.clone(),
         entries: share.access.iter().map(entry).collect(),
         users: users.collect(),
+        revision: crate::share_revision::of(&share.access),
     })
 }
 
@@ -272,6 +280,10 @@ mod tests {
     use holdfast_node::testing::{self, USER};
 
     use super::*;
+
+    fn all_of(share: &str) -> pb::ShareAccessRequest {
+        pb::ShareAccessRequest { share: share.to_owned(), entries_only: false }
+    }
 
     fn request(names: &[&str], denied: bool) -> pb::ChangeShareAccessRequest {
         pb::ChangeShareAccessRequest {
@@ -291,7 +303,7 @@ mod tests {
         let names = [USER, "ALICE", "staff", domain, "Everyone"];
         let command = change_command(&node, request(&names, false)).await.unwrap();
         assert_eq!(cluster.apply(command.into()), Outcome::Done);
-        let reply = list(&node, "DATA").await.unwrap();
+        let reply = list(&node, &all_of("DATA")).await.unwrap();
         let mut named: Vec<_> = reply.entries.iter().map(|entry| &*entry.name).collect();
         named.sort_unstable();
         assert_eq!(named, ["", "Everyone", USER, "staff"]);
@@ -305,7 +317,7 @@ mod tests {
         cluster.apply(ClusterCommand::PutUser { settings, replace: true }.into());
         let command = change_command(&node, request(&[USER], true)).await.unwrap();
         assert_eq!(cluster.apply(command.into()), Outcome::Done);
-        let reply = list(&node, "data").await.unwrap();
+        let reply = list(&node, &all_of("data")).await.unwrap();
         assert_eq!((&*reply.entries[0].name, reply.entries[0].denied), (USER, true));
         assert_eq!((reply.users[0].access, &reply.users[0].entries[..1]), (0, &[1][..]));
     }

@@ -343,6 +343,11 @@ fn list_nodes(
             node.serves = Some(report.serves && !report.lacks_storage);
             node.volume_conditions = report.volumes.iter().map(condition_to_proto).collect();
             node.withdrawn = report.withdrawn;
+            // A node of release 0.5 does not report `draining`.
+            node.draining =
+                report.draining || report.withdrawn && !report.awaited_clients.is_empty();
+            node.awaited_clients = report.awaited_clients.clone();
+            node.cut_off_clients = report.cut_off_clients.clone();
             node.troubles = report.troubles.clone();
             node.program = report.program.clone();
             node.commit = report.commit.clone();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_auth::{cluster_sid, groups_of_user, sid_of_group, sid_of_user};
+use holdfast_auth::{GroupIndex, cluster_sid, groups_of_user, sid_of_group, sid_of_user};
 use holdfast_cluster::command::{ClusterCommand, KerberosKeys, ShareEntry, UserSettings};
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
 use holdfast_proto::types::{Guid, Sid};
@@ -106,12 +106,23 @@ pub(super) fn ensure_denials_stay(
     Ok(())
 }
 
-/// Every user, by name.
-pub(super) fn list(state: &ClusterState, cluster_id: Guid) -> pb::UserList {
-    let name_of = |rid: &u32| {
-        let group = state.groups().find(|group| group.rid == *rid);
-        group.map(|group| group.name.clone())
+/// The users that a request selects, by name.
+pub(super) fn list(
+    state: &ClusterState,
+    request: &pb::ListUsersRequest,
+) -> Result<pb::UserList, Status> {
+    let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
+    let group = state.group_by_name(&request.group);
+    if group.is_none() && !request.group.is_empty() {
+        return Err(Status::not_found(format!("there is no group \"{}\"", request.group)));
+    }
+    let filter = request.filter.to_lowercase();
+    let is_selected = |user: &&UserRecord| {
+        group.is_none_or(|group| user.member_of.contains(&group.rid))
+            && (filter.is_empty() || user.settings.name.to_lowercase().contains(&filter))
     };
+    let selected: Vec<&UserRecord> = state.users().filter(is_selected).collect();
+    let index = GroupIndex::new(state);
     let user = |record: &UserRecord| {
         let UserSettings { name, disabled, groups, .. } = &record.settings;
         pb::User {
@@ -119,10 +130,13 @@ pub(super) fn list(state: &ClusterState, cluster_id: Guid) -> pb::UserList {
             disabled: *disabled,
             sid: sid_of_user(cluster_id, record).to_string(),
             groups: groups.iter().map(Sid::to_string).collect(),
-            member_of: record.member_of.iter().filter_map(name_of).collect(),
+            member_of: index.memberships(record).map(|group| group.name.clone()).collect(),
         }
     };
-    pb::UserList { users: state.users().map(user).collect(), ..pb::UserList::default() }
+    let total = selected.len() as u32;
+    let limit = request.limit.unwrap_or(total) as usize;
+    let users = selected.into_iter().skip(request.skip as usize).take(limit).map(user).collect();
+    Ok(pb::UserList { users, total, ..pb::UserList::default() })
 }
 
 /// The names of the members of all groups, by the relative identifiers of the groups.

@@ -63,6 +63,8 @@ pub use system_controller::DnsLocator;
 #[cfg(not(madsim))]
 pub use system_kerberos::{KerberosUnavailableError, SystemKerberos};
 pub use unix_ids::{HostUsers, NameServiceError, UnixIds};
-pub use user_sid::{cluster_sid, groups_in_settings, groups_of_user, sid_of_group, sid_of_user};
+pub use user_sid::{
+    GroupIndex, cluster_sid, groups_in_settings, groups_of_user, sid_of_group, sid_of_user,
+};
 #[cfg(not(madsim))]
 pub use winbind::WinbindClient;

@@ -1,5 +1,7 @@
 //! SIDs of users: the cluster's identity, followed by the user's number.
 
+use std::collections::BTreeMap;
+
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
 use holdfast_proto::types::{Guid, Sid};
 
@@ -11,13 +13,40 @@ pub fn sid_of_user(cluster_id: Guid, user: &UserRecord) -> Sid {
 /// The groups of a user: those in the settings, and those of the cluster. A group with a SID from
 /// elsewhere counts by this SID, too.
 pub fn groups_of_user(state: &ClusterState, cluster_id: Guid, user: &UserRecord) -> Vec<Sid> {
-    let mut groups = groups_in_settings(cluster_id, user);
     let of_user = |group: &&GroupRecord| user.member_of.binary_search(&group.rid).is_ok();
-    for group in state.groups().filter(of_user) {
+    all_group_sids(cluster_id, user, state.groups().filter(of_user))
+}
+
+fn all_group_sids<'s>(
+    cluster_id: Guid,
+    user: &UserRecord,
+    memberships: impl IntoIterator<Item = &'s GroupRecord>,
+) -> Vec<Sid> {
+    let mut groups = groups_in_settings(cluster_id, user);
+    for group in memberships {
         groups.push(cluster_sid(cluster_id, group.rid));
         groups.extend(group.sid.clone());
     }
     groups
+}
+
+/// The cluster's groups by their relative identifiers, for work on all users: [`groups_of_user`] reads every group for each.
+pub struct GroupIndex<'s>(BTreeMap<u32, &'s GroupRecord>);
+
+impl<'s> GroupIndex<'s> {
+    pub fn new(state: &'s ClusterState) -> GroupIndex<'s> {
+        GroupIndex(state.groups().map(|group| (group.rid, group)).collect())
+    }
+
+    /// The cluster's groups that a user is in, the oldest first.
+    pub fn memberships(&self, user: &UserRecord) -> impl Iterator<Item = &'s GroupRecord> {
+        user.member_of.iter().filter_map(|rid| self.0.get(rid).copied())
+    }
+
+    /// The SIDs of [`groups_of_user`], in another order.
+    pub fn groups_of_user(&self, cluster_id: Guid, user: &UserRecord) -> Vec<Sid> {
+        all_group_sids(cluster_id, user, self.memberships(user))
+    }
 }
 
 /// The groups in the settings of a user. A user with a SID from elsewhere keeps the one of the

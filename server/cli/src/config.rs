@@ -287,6 +287,10 @@ fn check_host(file: &Path, config: &NodeConfig, account: &NodeAccount) -> Comman
     {
         eprintln!("warning: {warning}");
     }
+    if let Some(certificate) = config.console.as_ref().and_then(|console| console.tls.as_ref()) {
+        holdfast_admin::console::check_certificate(certificate)
+            .map_err(|error| anyhow!("{}: console.certificate: {error}", file.display()))?;
+    }
     check_fence(config).map_err(|error| anyhow!("{}: {error}", file.display()))
 }
 

@@ -1,7 +1,9 @@
 //! `holdfast console`: tokens for the web console.
 
+use anyhow::ensure;
 use clap::Subcommand;
 use holdfast_admin::pb;
+use holdfast_cluster::version::{FIRST, RELEASE_0_6};
 use holdfast_terminal::listing::{ListFormat, TableColumns};
 use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use holdfast_terminal::{CommandResult, block_on};
@@ -21,6 +23,9 @@ pub enum ConsoleCommand {
         /// Do not allow it to drain nodes, close files and end sessions
         #[arg(long)]
         read_only: bool,
+        /// Also allow it to manage users, groups, shares and snapshots, and to restore files
+        #[arg(long, conflicts_with = "read_only")]
+        administer: bool,
         #[command(flatten)]
         node: NodeSelector,
     },
@@ -46,12 +51,18 @@ const COLUMNS: TableColumns<'static, pb::ConsoleToken> =
 pub fn run(command: ConsoleCommand) -> CommandResult {
     block_on(async {
         match command {
-            ConsoleCommand::AddToken { name, read_only, node } => {
-                let secret = node
-                    .connect()
-                    .await?
-                    .add_console_token(pb::ConsoleToken { name, read_only })
-                    .await?;
+            ConsoleCommand::AddToken { name, read_only, administer, node } => {
+                let mut client = node.connect().await?;
+                if administer {
+                    // A node of release 0.5 would ignore the option, and create a token without these rights.
+                    let version = client.status().await?.active_machine_version;
+                    ensure!(
+                        !(FIRST..RELEASE_0_6).contains(&version),
+                        "--administer needs this release on all nodes. Update them first; `holdfast status` names them"
+                    );
+                }
+                let token = pb::ConsoleToken { name, read_only, administers: administer };
+                let secret = client.add_console_token(token).await?;
                 eprintln!("Keep this token secret. It cannot be shown again:");
                 print_success(secret)
             }
@@ -59,7 +70,7 @@ pub fn run(command: ConsoleCommand) -> CommandResult {
                 let tokens = node.connect().await?.list_console_tokens().await?;
                 format.print(
                     &tokens,
-                    |token| json!({ "name": token.name, "read_only": token.read_only }),
+                    |token| json!({ "name": token.name, "read_only": token.read_only, "administers": token.administers }),
                     COLUMNS,
                     |token| format!("{}  {}", token.name, role(token)),
                 );
@@ -74,5 +85,9 @@ pub fn run(command: ConsoleCommand) -> CommandResult {
 }
 
 fn role(token: &pb::ConsoleToken) -> &'static str {
-    if token.read_only { "read-only" } else { "administrator" }
+    match token {
+        pb::ConsoleToken { administers: true, .. } => "administrator",
+        pb::ConsoleToken { read_only: true, .. } => "read-only",
+        _ => "operator",
+    }
 }

@@ -296,6 +296,7 @@ pub fn serving_report(node: &Node) -> pb::Serving {
     pb::Serving {
         serves: node.service.is_listening() && !withdrawn,
         withdrawn,
+        draining: holdfast_node::service::is_drain_under_way(node),
         troubles: node.problems(),
         program: build_info::VERSION.to_owned(),
         commit: build_info::commit().to_owned(),

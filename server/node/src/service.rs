@@ -184,6 +184,14 @@ fn has_settled_address(node: &Node) -> bool {
     state.addresses().iter().any(|(_, it)| it.holder == own && it.moving_to.is_none())
 }
 
+/// True from the beginning of a drain until the node has neither clients nor a moving volume.
+pub fn is_drain_under_way(node: &Node) -> bool {
+    let service = &node.service;
+    let has_clients =
+        !service.is_withdrawn() || service.is_listening() || !node.sessions.is_empty();
+    service.is_draining() && (has_clients || owns_moving_volume(node))
+}
+
 fn owns_moving_volume(node: &Node) -> bool {
     let own = node.cluster.incarnation();
     node.cluster.state().moving_volumes().any(|volume| volume.phase_of(own).is_some())

@@ -484,6 +484,7 @@ fn joined_node(
         log_metrics,
         contacts: MemberContacts::default(),
         canary: Arc::default(),
+        http_troubles: Default::default(),
         maintenance: LatestMaintenanceReport::load(
             DataDirectory::at(&config.data_directory).maintenance_report(),
         ),

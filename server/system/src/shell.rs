@@ -3,7 +3,7 @@
 /// Quotes a word for a shell.
 pub fn shell_quote(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-=,:%".contains(c);
-    if text.chars().all(plain) {
+    if !text.is_empty() && text.chars().all(plain) {
         text.to_owned()
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
@@ -23,6 +23,7 @@ mod tests {
     fn words_are_quoted_for_the_shell() {
         assert_eq!(shell_quote("//127.0.0.1/demo"), "//127.0.0.1/demo");
         assert_eq!(shell_quote("demo%pa ss$"), "'demo%pa ss$'");
+        assert_eq!(shell_quote(""), "''");
         assert_eq!(shell_quote("it's"), r"'it'\''s'");
     }
 }

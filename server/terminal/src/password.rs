@@ -6,9 +6,6 @@ use std::io::{self, IsTerminal};
 use anyhow::{anyhow, bail};
 use holdfast_system::input::SizeLimit;
 
-/// Maximum length in characters. Longer input is a mistake: a file was piped in.
-const PASSWORD_LENGTH_MAX: usize = 256;
-
 /// Asks for a new password twice. Without a terminal, this reads one line from standard input.
 pub fn read_new(user: &str) -> anyhow::Result<String> {
     let password = read(user)?;
@@ -33,14 +30,5 @@ pub fn read(user: &str) -> anyhow::Result<String> {
 
 /// Refuses a password that cannot be used, and gives the reason.
 pub fn validate(password: &str) -> anyhow::Result<()> {
-    if password.is_empty() {
-        bail!("the password is empty; pass it on standard input, or type one");
-    }
-    if password.chars().count() > PASSWORD_LENGTH_MAX {
-        bail!("a password has at most {PASSWORD_LENGTH_MAX} characters");
-    }
-    if password.chars().any(char::is_control) {
-        bail!("a password holds no control characters");
-    }
-    Ok(())
+    Ok(holdfast_admin::check_password(password)?)
 }

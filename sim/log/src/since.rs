@@ -53,4 +53,5 @@ pub const TOLERANT_RECONNECTS: u32 = 25;
 pub const SNAPSHOT_NOTES: u32 = 25;
 pub const LAST_SNAPSHOT_DECIDES: u32 = 25;
 pub const COUNTED_DAYS: u32 = 25;
+pub const GUARDED_SHARES: u32 = 25;
 pub const RESTORES: u32 = 25;

@@ -27,6 +27,9 @@ impl StateTransition<'_> {
             }
             ClusterCommand::PutShare { settings, replace } => self.put_share(settings, *replace),
             ClusterCommand::RemoveShare { name } => self.remove_share(name),
+            ClusterCommand::IfShareUnchanged { settings, entries, command } => {
+                self.if_share_unchanged(settings, entries, command)
+            }
             ClusterCommand::ChangeSettings { transaction, part, parts, commands, next_rid } => {
                 self.stage_settings(*transaction, *part, commands)?;
                 if part + 1 == *parts { self.commit_settings(*next_rid) } else { Ok(Outcome::Done) }

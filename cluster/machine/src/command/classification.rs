@@ -34,6 +34,7 @@ impl ClusterCommand {
             | ClusterCommand::SetDomain { .. }
             | ClusterCommand::UpdateMachineAccount { .. }
             | ClusterCommand::ChangeSettings { .. }
+            | ClusterCommand::IfShareUnchanged { .. }
             | ClusterCommand::AddConsoleToken { .. }
             | ClusterCommand::RemoveConsoleToken { .. }
             | ClusterCommand::ChangePrivileges { .. }

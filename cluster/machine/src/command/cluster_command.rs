@@ -76,6 +76,13 @@ pub enum ClusterCommand {
     RemoveShare {
         name: String,
     },
+    /// Carries out a `PutShare`, `ImportShare` or `ChangeShareAccess`, unless what it overwrites differs from the `settings` and
+    /// `entries` that its author has read.
+    IfShareUnchanged {
+        settings: ShareSettings,
+        entries: Vec<ShareEntry>,
+        command: Box<ClusterCommand>,
+    },
     /// One part of a transaction on users, groups, shares, addresses and cluster settings. The last part carries out all of its
     /// commands, or none. The first part of another transaction aborts it.
     ChangeSettings {

@@ -105,4 +105,6 @@ pub struct ConsoleToken {
     /// The first half of the SHA-256 of the secret.
     pub digest: [u8; 16],
     pub read_only: bool,
+    /// The token may also see and change users, shares and snapshots, and restore files. Never together with `read_only`.
+    pub administers: bool,
 }

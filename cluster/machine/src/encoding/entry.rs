@@ -113,6 +113,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     ChangeSettings(pb::ChangeSettings) {
         transaction: bare, part: bare, parts: bare, commands: many, next_rid: bare
     },
+    IfShareUnchanged(pb::IfShareUnchanged) { settings: msg, entries: many, command: one },
     AddConsoleToken(pb::AddConsoleToken) { token: msg },
     RemoveConsoleToken(pb::RemoveConsoleToken) { name: bare },
     ChangePrivileges(pb::ChangePrivileges) { sid: msg, granted: bare, revoked: bare },

@@ -96,6 +96,7 @@ refusals!(
     ForcedClosed = 70,
     OldVersion = 71,
     Delegated = 72,
+    ChangedMeanwhile = 80,
 );
 
 fn encode_list<T: ProtobufCodec>(items: &[T]) -> Vec<T::Pb> {

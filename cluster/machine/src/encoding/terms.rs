@@ -49,7 +49,7 @@ record!(SharePolicy => pb::SharePolicy {
 });
 record!(DfsLink => pb::DfsLink { name: bare, targets: many });
 record!(Credentials => pb::Credentials { nt_hash: bare, kerberos_keys: bare });
-record!(ConsoleToken => pb::ConsoleToken { name: bare, digest: bare, read_only: bare });
+record!(ConsoleToken => pb::ConsoleToken { name: bare, digest: bare, read_only: bare, administers: bare });
 record!(ShareEntry => pb::ShareEntry { sid: msg, access: bare, denied: bare });
 record!(UserSettings => pb::UserSettings {
     name: bare, nt_hash: bare, disabled: bare, sid: opt, groups: many, kerberos_keys: bare

@@ -186,7 +186,8 @@ impl AdminAction {
                 schedule.interval_seconds, schedule.keep
             )),
             ClusterCommand::AddConsoleToken { token } => {
-                action.change(format!("read_only = {}", token.read_only))
+                let administers = if token.administers { "; administers = true" } else { "" };
+                action.change(format!("read_only = {}{administers}", token.read_only))
             }
             ClusterCommand::RemoveConsoleToken { .. }
             | ClusterCommand::ChangeVolume { step: VolumeStep::Forget, .. }

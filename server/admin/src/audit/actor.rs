@@ -60,6 +60,10 @@ impl AuditActor {
         CONSOLE_ACTOR.scope(actor, request).await
     }
 
+    pub(crate) fn is_console(&self) -> bool {
+        !self.client.is_empty()
+    }
+
     /// The client whose request is being handled.
     pub(crate) async fn for_current_request() -> AuditActor {
         let Some(peer) = peer_credentials() else {

@@ -33,6 +33,7 @@ use self::api::ApiRequest;
 use self::client_addresses::ClientAddresses;
 use self::failovers::FailoverHistory;
 use self::logon_limit::LogonLimiter;
+pub use self::tls::check_certificate;
 use crate::connection_slots::RequestMark;
 use crate::http::{self, HttpResponse, respond, text_response};
 use crate::{AdminService, AuditActor};
@@ -74,8 +75,8 @@ struct ConsoleServer {
 /// Starts the console if it is configured. Its tasks run until the process exits.
 pub fn spawn(settings: Option<&ConsoleSettings>, service: &Arc<AdminService>) {
     let Some(settings) = settings else { return };
-    if let Some(Err(error)) = settings.tls.as_ref().map(tls::acceptor) {
-        tracing::error!(%error, "the console refuses connections until its certificate can be used");
+    if let Some(certificate) = &settings.tls {
+        tokio::spawn(tls::observe(certificate.clone(), service.clone()));
     }
     let server = Arc::new(ConsoleServer {
         settings: settings.clone(),
@@ -91,7 +92,7 @@ pub fn spawn(settings: Option<&ConsoleSettings>, service: &Arc<AdminService>) {
     let serve = move |stream, peer: std::net::SocketAddr, mark| {
         server.clone().serve(stream, peer.ip().to_canonical(), mark)
     };
-    tokio::spawn(http::listen("console", settings.listen, CONNECTIONS_MAX, serve));
+    tokio::spawn(http::listen(service.clone(), "console", settings.listen, CONNECTIONS_MAX, serve));
 }
 
 impl ConsoleServer {

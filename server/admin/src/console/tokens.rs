@@ -19,6 +19,7 @@ pub fn generate(request: pb::ConsoleToken) -> Result<(ConsoleToken, String), Inv
             name: request.name,
             digest: digest(secret.as_bytes()),
             read_only: request.read_only,
+            administers: request.administers,
         },
         secret,
     ))
@@ -31,8 +32,11 @@ pub fn find<'s>(state: &'s ClusterState, secret: &[u8]) -> Option<&'s ConsoleTok
 
 pub fn list(state: &ClusterState) -> pb::ConsoleTokenList {
     let tokens = state.cluster().into_iter().flat_map(|cluster| &cluster.console_tokens);
-    let tokens = tokens
-        .map(|token| pb::ConsoleToken { name: token.name.clone(), read_only: token.read_only });
+    let tokens = tokens.map(|token| pb::ConsoleToken {
+        name: token.name.clone(),
+        read_only: token.read_only,
+        administers: token.administers,
+    });
     pb::ConsoleTokenList { tokens: tokens.collect() }
 }
 

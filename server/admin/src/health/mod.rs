@@ -142,7 +142,9 @@ mod tests {
     fn troubles_of_every_node_need_attention() {
         assert_eq!(assess(&serving(), NOW).state, HealthState::Good);
         type Change = fn(&mut pb::StatusReply);
-        let cases: [(&str, Change); 8] = [
+        let cases: [(&str, Change); 10] = [
+            ("node 2 is draining", |status| status.nodes[1].draining = true),
+            ("node 1 is draining", |status| status.nodes[0].draining = true),
             ("node 2 does not run", |status| status.nodes[1].set_standing(Standing::Fenced)),
             ("node 2 is drained", |status| status.nodes[1].withdrawn = true),
             ("log: the disk is full", |status| status.log_trouble = "the disk is full".to_owned()),

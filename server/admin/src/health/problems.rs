@@ -12,6 +12,7 @@ use holdfast_node::storage_health;
 
 use super::problem::{Problem, Topic, Urgency, with_full_stop};
 use super::{VoterCount, has_quorum, is_absent, maintenance, volumes, voters};
+use crate::HttpTroubles;
 use crate::moving_volumes::{cause_of, state};
 use crate::pb::{self, node::Standing};
 
@@ -29,6 +30,9 @@ pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
     let has_served_volume = status.moving_volumes.iter().any(|volume| !volume.is_down());
     if status.serving || status.standby && has_served_volume {
         return None;
+    }
+    if let Some(problem) = own_drain(status) {
+        return Some(problem);
     }
     Some(if status.withdrawn {
         Problem {
@@ -162,6 +166,7 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems.extend(status.unfit_volumes.iter().map(unfit_volume));
     let others = status.nodes.iter().filter(|node| node.id != status.node);
     problems.extend(others.filter_map(node_out_of_service));
+    problems.extend(own_drain(status).filter(|_| status.serving));
     problems.extend(voters::problems(status, now));
     problems.extend(volumes::problems(status));
     problems.extend(maintenance::problems(status, now));
@@ -314,6 +319,11 @@ fn unfit_volume(pb::UnfitVolume { volume, why }: &pb::UnfitVolume) -> Problem {
     }
 }
 
+fn own_drain(status: &pb::StatusReply) -> Option<Problem> {
+    let own = status.nodes.iter().find(|node| node.id == status.node);
+    own.filter(|node| node.draining).and_then(node_out_of_service)
+}
+
 fn node_out_of_service(node: &pb::Node) -> Option<Problem> {
     let id = node.id;
     let problem = |phrase: &str, advice| {
@@ -325,6 +335,13 @@ fn node_out_of_service(node: &pb::Node) -> Option<Problem> {
         })
     };
     match node.standing() {
+        Standing::Live if node.draining => problem(
+            "is draining",
+            format!(
+                "Node {id} is draining, and still has clients or a volume. Do not stop it yet. `holdfast node resume {id}` \
+                 cancels the drain."
+            ),
+        ),
         Standing::Live if node.withdrawn => problem("is drained", drained_advice(id)),
         _ if !is_absent(node) => None,
         Standing::Suspected => problem(
@@ -356,7 +373,7 @@ fn reported(node: u64, trouble: &str) -> Problem {
     let finding = format!("node {node}: {trouble}");
     let cause = trouble.strip_prefix(FENCE_TROUBLE_PREFIX).unwrap_or(trouble);
     let mut advice = format!("Node {node} reports: {}", with_full_stop(cause));
-    if !cause.starts_with(missing::WARNING_PREFIX) {
+    if !cause.starts_with(missing::WARNING_PREFIX) && !HttpTroubles::includes(cause) {
         advice += " Run `holdfast doctor` on its host for the remedy.";
     }
     Problem { topic: Topic::Trouble(node), urgency: Urgency::Risk, finding, advice }
@@ -395,6 +412,7 @@ fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &St
         *node != status.node
             || trouble.starts_with(FENCE_TROUBLE_PREFIX)
             || trouble.starts_with(QUIC_PROBLEM_PREFIX)
+            || HttpTroubles::includes(trouble)
             || trouble.starts_with(COHERENCE_PROBLEM_PREFIX)
     })
 }

@@ -24,6 +24,7 @@ pub fn spawn(settings: Option<&MetricsSettings>, service: &Arc<AdminService>) {
     let Some(settings) = settings.cloned() else { return };
     let service = service.clone();
     tokio::spawn(http::listen(
+        service.clone(),
         "metrics",
         settings.listen,
         CONNECTIONS_MAX,

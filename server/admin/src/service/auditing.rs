@@ -83,7 +83,7 @@ impl RequestAuditor<'_> {
         actions: Vec<AdminAction>,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let was_enabled = self.service.is_auditing_enabled();
+        let was_enabled = self.is_enabled();
         let outcome = Some(ActionOutcome::Unknown);
         let mut pending = PendingAction { auditor: self, actions, was_enabled, outcome };
         let result = work.await;
@@ -93,9 +93,14 @@ impl RequestAuditor<'_> {
 
     /// Records an action that continues after its request.
     pub(super) fn record_started(&self, action: AdminAction) {
-        if self.service.is_auditing_enabled() {
+        if self.is_enabled() {
             self.record(&action, ActionOutcome::Started);
         }
+    }
+
+    /// The console's actions are always recorded: unlike a logon to a host, a token leaves no other trace.
+    fn is_enabled(&self) -> bool {
+        self.actor.is_console() || self.service.is_auditing_enabled()
     }
 
     fn record(&self, action: &AdminAction, outcome: ActionOutcome) {
@@ -132,7 +137,7 @@ impl PendingAction<'_> {
 impl Drop for PendingAction<'_> {
     fn drop(&mut self) {
         if let Some(outcome) = self.outcome
-            && (self.was_enabled || self.auditor.service.is_auditing_enabled())
+            && (self.was_enabled || self.auditor.is_enabled())
         {
             self.actions.iter().for_each(|action| self.auditor.record(action, outcome));
         }

@@ -14,6 +14,7 @@ use crate::policy_values::UNENFORCED_LIMIT_WARNING;
 use crate::settings::transaction;
 use crate::settings::{self, PlanMode, SettingsFile, SettingsPlan, SettingsProblems};
 use crate::share_access::PrincipalResolver;
+use crate::share_revision;
 use crate::size_limit;
 use crate::{addresses, built_in_names, pb, volumes};
 
@@ -64,14 +65,16 @@ impl AdminService {
             Ok(file) => file,
             Err(problems) => return Ok(report_problems(problems)),
         };
-        self.catch_up().await?;
+        let seen = self.current_state().await?;
         let foreign_names = self.resolve_foreign_names(&file).await?;
         let (plan, problems) = self.plan(file, PlanMode::Apply { delete, foreign_names }).await?;
         if !problems.is_empty() {
             return Ok(report_problems(problems));
         }
         let commands: Vec<ClusterCommand> = plan.commands().cloned().collect();
-        let parts = transaction::split(&commands, plan.next_rid)?;
+        let guard =
+            |command: &ClusterCommand| share_revision::if_unchanged_since(&seen, command.clone());
+        let parts = transaction::split(&Vec::from_iter(commands.iter().map(guard)), plan.next_rid)?;
         let reply = plan.to_reply();
         if confirmed.is_empty() || commands.is_empty() {
             return Ok(reply);

@@ -59,6 +59,7 @@ pub(super) fn share_to_proto(settings: &ShareSettings) -> pb::Share {
         directory_mode: settings.directory_mode,
         directory_leases: settings.directory_leases as u32,
         policy: Some(policy_to_proto(settings.policy.clone())),
+        revision: crate::share_revision::of(settings),
     }
 }
 

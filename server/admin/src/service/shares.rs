@@ -11,6 +11,7 @@ use super::Reply;
 use super::share_settings::share_from_proto;
 use crate::names::{check_share_name, check_stored_share_name};
 use crate::refusals::refusal_status;
+use crate::share_revision;
 use crate::{doctor, pb, size_limit, volumes};
 
 /// How long the persistent opens of a share may wait for their clients.
@@ -59,6 +60,7 @@ impl AdminService {
         let share = request.share.ok_or_else(|| Status::invalid_argument("no share is named"))?;
         // A request without a policy must not lift the restrictions of the present one.
         let keeps_policy = share.policy.is_none();
+        let revision = share.revision;
         let mut settings = self.validate_share(share)?;
         let subject = format!("share \"{}\"", settings.name);
         if settings.timed {
@@ -69,9 +71,8 @@ impl AdminService {
             check_share_name(&settings.name)?;
         }
         let mut is_moved = true;
+        let state = self.current_state().await?;
         if replace {
-            self.catch_up().await?;
-            let state = self.cluster()?.state();
             let before = state.share_by_name(&settings.name).map(|share| &share.settings);
             if let Some(before) = before.filter(|_| keeps_policy) {
                 settings.policy = before.policy.clone();
@@ -79,12 +80,18 @@ impl AdminService {
             is_moved = before.is_some_and(|before| {
                 (before.volume, &before.path) != (settings.volume, &settings.path)
             });
-            self.ensure_exists(before.is_some(), &subject).await?;
+            let before =
+                before.ok_or_else(|| refusal_status(CommandRefusal::NotFound, &subject))?;
+            share_revision::ensure_seen(revision, before, &before.name)?;
         }
         if is_moved {
             volumes::ensure_share_directory_exists(&self.joined()?.node, &settings).await?;
         }
-        self.submit(ClusterCommand::PutShare { settings, replace }, &subject).await
+        let command = ClusterCommand::PutShare { settings, replace };
+        self.submit_after_reading(Some(&state), command, |refusal| {
+            refusal_status(refusal, &subject)
+        })
+        .await
     }
 
     pub(super) async fn quota_of(&self, name: &str) -> Result<pb::ShareQuotaReply, Status> {

@@ -30,6 +30,7 @@ pub struct JoinedNode {
     pub log_metrics: LogMetrics,
     pub contacts: MemberContacts,
     pub canary: Arc<drill::FenceCanary>,
+    pub http_troubles: crate::HttpTroubles,
     pub maintenance: LatestMaintenanceReport,
 }
 

@@ -59,7 +59,9 @@ pub async fn submit(cluster: &dyn Cluster, parts: Vec<Command>) -> Result<(), St
                 CommandRefusal::InUse => Status::failed_precondition(
                     "nothing was changed: a share that is to be deleted is in use; `holdfast file list` shows by whom",
                 ),
-                CommandRefusal::Exists | CommandRefusal::NotFound => concurrent_change(),
+                CommandRefusal::Exists
+                | CommandRefusal::NotFound
+                | CommandRefusal::ChangedMeanwhile => concurrent_change(),
                 other => refusal_status(other, "nothing was changed"),
             });
         }

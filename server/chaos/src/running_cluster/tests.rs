@@ -143,6 +143,7 @@ impl TestNode {
             log_metrics: LogMetrics::default(),
             contacts: Default::default(),
             canary: Arc::default(),
+            http_troubles: Default::default(),
             maintenance: LatestMaintenanceReport::load(scratch.path().join("report")),
         };
         assert!(joined_slot.set(joined).is_ok());

@@ -298,6 +298,7 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
         directory_mode: arguments.directory_mode.and_then(ModeOption::setting),
         directory_leases: arguments.directory_leases.unwrap_or_default() as u32,
         policy: Some(arguments.policy.apply_to(pb::SharePolicy::default())),
+        revision: 0,
     };
     let volume = arguments.node.volumes()?.remove(&VolumeId(share.volume));
     let account = NodeAccount::of(&arguments.node.data_directory()?);
@@ -460,6 +461,7 @@ mod tests {
 
     fn apply_arguments(arguments: &[&str]) -> Option<pb::Share> {
         let before = pb::Share {
+            revision: 0,
             policy: None,
             name: "data".to_owned(),
             comment: "plans".to_owned(),

@@ -183,7 +183,7 @@ fn standing_name(node: &pb::Node) -> &'static str {
 
 /// A node as scripts read it.
 pub fn format_node(node: &pb::Node) -> String {
-    let drained = if node.withdrawn { ", DRAINED" } else { "" };
+    let drained = drain_state(node).to_uppercase();
     let standing = standing_name(node);
     let detail = if node.detail.is_empty() { String::new() } else { format!(" ({})", node.detail) };
     let host = node.host().map_or("unknown".to_owned(), |host| host.to_string());
@@ -203,7 +203,15 @@ pub fn format_node(node: &pb::Node) -> String {
 }
 
 fn node_state(node: &pb::Node) -> String {
-    format!("{}{}", standing_name(node), if node.withdrawn { ", drained" } else { "" })
+    format!("{}{}", standing_name(node), drain_state(node))
+}
+
+fn drain_state(node: &pb::Node) -> &'static str {
+    match node {
+        pb::Node { draining: true, .. } => ", draining",
+        pb::Node { withdrawn: true, .. } => ", drained",
+        _ => "",
+    }
 }
 
 /// Columns of the nodes in `holdfast status`, whose cells need no headings.

@@ -36,7 +36,7 @@ pub fn from_refusal(refusal: CommandRefusal) -> NtStatus {
         CommandRefusal::InsufficientResources => NtStatus::INSUFFICIENT_RESOURCES,
         CommandRefusal::Exists => NtStatus::OBJECT_NAME_COLLISION,
         CommandRefusal::NotFound => NtStatus::OBJECT_NAME_NOT_FOUND,
-        CommandRefusal::InUse => NtStatus::DEVICE_BUSY,
+        CommandRefusal::InUse | CommandRefusal::ChangedMeanwhile => NtStatus::DEVICE_BUSY,
         CommandRefusal::UnfitVolume | CommandRefusal::OtherFencing | CommandRefusal::OldVersion => {
             NtStatus::NOT_SUPPORTED
         }

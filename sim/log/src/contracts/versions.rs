@@ -81,6 +81,7 @@ fn required_by_cluster_command(command: &ClusterCommand) -> u32 {
             ..
         } => since::SNAPSHOT_NOTES,
         ChangeSnapshot { .. } | SetSnapshotSchedule { .. } => since::WINDOWS_SERVICES,
+        IfShareUnchanged { .. } => since::GUARDED_SHARES,
         CountDay { .. } => since::COUNTED_DAYS,
         UpdateMachineAccount { .. } => since::WINDOWS_SERVICES,
         PutShare { settings, .. } => required_by_share(settings),

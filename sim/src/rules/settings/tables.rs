@@ -87,7 +87,7 @@ impl TableModel {
 
 fn add_token(name: String) -> ClusterCommand {
     ClusterCommand::AddConsoleToken {
-        token: ConsoleToken { name, digest: [1; 16], read_only: true },
+        token: ConsoleToken { name, digest: [1; 16], read_only: true, administers: false },
     }
 }
 

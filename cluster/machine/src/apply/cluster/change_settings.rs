@@ -57,6 +57,7 @@ fn is_setting(command: &ClusterCommand) -> bool {
         command,
         ClusterCommand::PutShare { .. }
             | ClusterCommand::ImportShare { .. }
+            | ClusterCommand::IfShareUnchanged { .. }
             | ClusterCommand::RemoveShare { .. }
             | ClusterCommand::PutUser { .. }
             | ClusterCommand::RemoveUser { .. }

@@ -11,6 +11,9 @@ impl StateTransition<'_> {
         if token.name.is_empty() || token.name.len() > limits::TEXT_BYTES {
             return Err(CommandRefusal::InvalidParameter);
         }
+        if token.read_only && token.administers {
+            return Err(CommandRefusal::InvalidParameter);
+        }
         if tokens.iter().any(|other| other.name == token.name) {
             return Err(CommandRefusal::Exists);
         }

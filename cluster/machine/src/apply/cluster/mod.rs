@@ -8,6 +8,7 @@ pub mod change_settings;
 pub mod console_tokens;
 pub mod count_day;
 pub mod groups;
+pub mod if_share_unchanged;
 pub mod import_users;
 pub mod judge_volume;
 pub mod put_share;
