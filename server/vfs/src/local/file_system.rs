@@ -146,7 +146,11 @@ impl VolumeState {
         object: BorrowedFd<'_>,
         statx: &Statx,
     ) -> Result<FileSystemProfile, Errno> {
-        if self.subvolume.contains(statx) { Ok(self.profile) } else { profile_of(object, statx) }
+        if self.subvolume.shares_file_system_with(statx) {
+            Ok(self.profile)
+        } else {
+            profile_of(object, statx)
+        }
     }
 
     /// Calls [`FileSystemProfile::avoid_stale_data`] for a regular file that was just opened.
@@ -197,7 +201,7 @@ impl VolumeState {
     /// True if the stat data of an open file can be read again from memory. On a file system that is mounted below
     /// the volume, reading it may mean waiting for another host.
     pub(super) fn has_stat_in_memory(&self, statx: &Statx) -> bool {
-        self.has_metadata_in_memory && self.subvolume.contains(statx)
+        self.has_metadata_in_memory && self.subvolume.shares_file_system_with(statx)
     }
 
     /// Capacity and free space of the file system that contains the object at `path`.

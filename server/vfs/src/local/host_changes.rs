@@ -54,7 +54,11 @@ pub(super) fn watch_scope(dir: BorrowedFd<'_>) -> WatchScope {
 impl VolumeState {
     /// True if the object `fd`, whose stat data is `statx`, is on a disk of this host.
     pub(super) fn is_local(&self, fd: BorrowedFd<'_>, statx: &Statx) -> bool {
-        let scope = if self.subvolume.contains(statx) { self.watch_scope } else { watch_scope(fd) };
+        let scope = if self.subvolume.shares_file_system_with(statx) {
+            self.watch_scope
+        } else {
+            watch_scope(fd)
+        };
         scope == WatchScope::AllHosts
     }
 

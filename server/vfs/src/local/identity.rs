@@ -16,7 +16,7 @@
 //! of other subvolumes than the root's therefore include the difference between the two subvolumes. The same applies to
 //! other file systems that are mounted below the volume.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::fs::{FileType, Mode, OFlags, Statx, StatxFlags, XattrFlags};
 use rustix::io::Errno;
@@ -26,11 +26,13 @@ use super::file_system;
 use super::fs_object::FsObject;
 use super::open_error::VolumeOpenError;
 use super::profile::FileSystemProfile;
-use super::volume::open_beneath;
+use super::volume::{BTRFS_MAGIC, has_file_system_type, open_beneath};
 
 /// Attribute with the ids of files without a birth time: version, inode, random bits.
 pub(super) const ID_ATTRIBUTE: &str = "user.holdfast.id";
 const ID_VERSION: u8 = 1;
+/// The flag of `linux/stat.h` for `stx_subvol`.
+const STATX_SUBVOL: u32 = 0x8000;
 
 /// Set in the ids of all files in snapshots, and in no others. Snapshots have inodes with the
 /// numbers and birth times of the originals. No birth time is large enough to set this bit.
@@ -107,15 +109,26 @@ pub(super) struct RootSubvolume {
     device: (u32, u32),
     /// Id of the file system, which on btrfs depends on the subvolume; 0 if none is reported.
     id: u64,
+    /// On btrfs, the id of the mount, which all subvolumes below the root share.
+    btrfs_mount: Option<u64>,
+    /// The number of the subvolume. Linux reports it from 6.10 on.
+    number: Option<u64>,
 }
 
 impl RootSubvolume {
     /// The subvolume of the root, whose stat data is `statx`.
-    pub(super) fn of(root: &FsObject<'_>, statx: &Statx) -> Result<RootSubvolume, Errno> {
+    pub(super) fn of(root: BorrowedFd<'_>, statx: &Statx) -> Result<RootSubvolume, Errno> {
         Ok(RootSubvolume {
             device: device(statx),
-            id: file_system::reported_id(root, statx)?.unwrap_or(0),
+            id: file_system::reported_id(&FsObject::Open(root), statx)?.unwrap_or(0),
+            btrfs_mount: mount_id(statx).filter(|_| has_file_system_type(root, &[BTRFS_MAGIC])),
+            number: subvolume_number(statx),
         })
+    }
+
+    /// True if an object with this stat data lies in this subvolume, or in another one of the same mount.
+    pub(super) fn shares_file_system_with(self, statx: &Statx) -> bool {
+        self.contains(statx) || self.btrfs_mount.is_some_and(|own| mount_id(statx) == Some(own))
     }
 
     /// True if an object with this stat data lies in this subvolume.
@@ -130,8 +143,23 @@ impl RootSubvolume {
         if self.contains(statx) {
             return Ok(0);
         }
-        Ok(u128::from(file_system::id_of(target, statx)? ^ self.id) << 64)
+        let difference = match self.number.zip(subvolume_number(statx)) {
+            // btrfs derives the id from the number in this way. That saves a `statfs` for each entry of a listing.
+            Some((own, other)) if self.shares_file_system_with(statx) => {
+                (own ^ other).rotate_left(32)
+            }
+            _ => file_system::id_of(target, statx)? ^ self.id,
+        };
+        Ok(u128::from(difference) << 64)
     }
+}
+
+fn mount_id(statx: &Statx) -> Option<u64> {
+    (statx.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(statx.stx_mnt_id)
+}
+
+fn subvolume_number(statx: &Statx) -> Option<u64> {
+    (statx.stx_mask & STATX_SUBVOL != 0).then_some(statx.stx_subvol)
 }
 
 fn device(statx: &Statx) -> (u32, u32) {
@@ -311,12 +339,16 @@ mod tests {
             FsObject::Child(root.as_fd(), "file"),
             FsObject::Child(root.as_fd(), "dir"),
         ];
-        let root = FsObject::Open(root.as_fd());
-        let own = RootSubvolume::of(&root, &root.statx().unwrap()).unwrap();
+        let statx = FsObject::Open(root.as_fd()).statx().unwrap();
+        let own = RootSubvolume::of(root.as_fd(), &statx).unwrap();
         // This subvolume under another device number.
         let same = RootSubvolume { device: (u32::MAX, 0), ..own };
         // btrfs: number 5 instead of number 256.
-        let other = RootSubvolume { id: own.id ^ (5_u64 ^ 256) << 32, ..same };
+        let other = RootSubvolume {
+            id: own.id ^ (5_u64 ^ 256) << 32,
+            number: own.number.map(|number| number ^ 5 ^ 256),
+            ..same
+        };
         for target in targets {
             let statx = target.statx().unwrap();
             let difference = |from: RootSubvolume| from.id_mask(&target, &statx).unwrap();

@@ -182,7 +182,7 @@ impl VolumeState {
             reason: errno.to_string(),
         })?;
         probe_attributes(staging.as_fd()).map_err(no_attributes)?;
-        let subvolume = RootSubvolume::of(&target, &statx).map_err(unusable)?;
+        let subvolume = RootSubvolume::of(root.as_fd(), &statx).map_err(unusable)?;
         let root_id =
             id_scheme.for_profile(profile).file_id(&target, &statx).map_err(no_attributes)?;
         id_scheme.check_supported(has_birth_time(&statx))?;
@@ -380,7 +380,7 @@ impl VolumeState {
     /// True if what is read from the attributes of this object may be cached: only a local file system has an exact
     /// change time.
     fn caches_attributes_of(&self, statx: &Statx) -> bool {
-        self.has_exact_change_time && self.subvolume.contains(statx)
+        self.has_exact_change_time && self.subvolume.shares_file_system_with(statx)
     }
 
     /// Attributes and creation time that are stored with the object whose stat data is `statx`.
