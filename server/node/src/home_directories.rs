@@ -3,7 +3,7 @@
 use holdfast_cluster::command::{SharePolicy, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_proto::types::{AccessMask, FoldedName};
-use holdfast_vfs::{DirRef, Vfs, VfsResult, check_name};
+use holdfast_vfs::{CreateParams, DirRef, Vfs, VfsResult, check_name};
 
 use crate::session::{Session, owner_of_new_files};
 use crate::{Node, managed_directories};
@@ -64,17 +64,41 @@ pub async fn open(
     session: &Session,
 ) -> VfsResult<DirRef> {
     let name = home_name(&settings.policy, &session.user)?;
+    let home = match managed_directories::find(node, vfs, share_root, &name).await? {
+        Some(existing) => existing,
+        None => create(node, vfs, settings, share_root, &name, session).await?,
+    };
+    // A node that has created the directory may have failed before its sync.
+    vfs.sync_dir(node.issuer(), share_root).await?;
+    Ok(home)
+}
+
+async fn create(
+    node: &Node,
+    vfs: &dyn Vfs,
+    settings: &ShareSettings,
+    share_root: &DirRef,
+    name: &str,
+    session: &Session,
+) -> VfsResult<DirRef> {
     let security = managed_directories::private_descriptor(
         session.sid.clone(),
         session.sid.clone(),
         AccessMask::FILE_ALL,
     );
-    let owner = owner_of_new_files(settings, session.token());
-    let home =
-        managed_directories::find_or_create_owned(node, vfs, share_root, &name, &security, owner)
-            .await?;
-    // A node that has created the directory may have failed before its sync.
-    vfs.sync_dir(node.issuer(), share_root).await?;
+    let limit = settings.policy.home_limit;
+    let params = CreateParams {
+        owner: owner_of_new_files(settings, session.token()),
+        for_quota: limit.is_some(),
+        ..managed_directories::parameters(security)
+    };
+    let home = managed_directories::create(node, vfs, share_root, name, &params).await?;
+    // Most quotas need root. The user does not wait for the maintenance service, and `status` reports a quota that stays missing.
+    if limit.is_some()
+        && let Err(error) = vfs.set_quota(node.issuer(), &home.path, limit).await
+    {
+        tracing::debug!(path = %home.path, %error, "the quota of a new home directory is left to the maintenance service");
+    }
     Ok(home)
 }
 

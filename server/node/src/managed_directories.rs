@@ -12,7 +12,7 @@ use holdfast_proto::types::security_descriptor::{
     Ace, AceFlags, Acl, AclField, SecurityControl, SecurityDescriptor,
 };
 use holdfast_proto::types::{AccessMask, FileAttributes, FileKey, FoldedName, Sid};
-use holdfast_vfs::{CreateParams, DirRef, FileKind, UnixOwner, Vfs, VfsError, VfsResult};
+use holdfast_vfs::{CreateParams, DirRef, FileKind, Vfs, VfsError, VfsResult};
 
 use crate::Node;
 
@@ -56,28 +56,30 @@ pub async fn find_or_create(
     name: &str,
     security: &Bytes,
 ) -> VfsResult<DirRef> {
-    find_or_create_owned(node, vfs, parent, name, security, None).await
+    match find(node, vfs, parent, name).await? {
+        Some(existing) => Ok(existing),
+        None => create(node, vfs, parent, name, &parameters(security.clone())).await,
+    }
 }
 
-/// Like [`find_or_create`]. A new directory belongs to `owner` on the host.
-pub async fn find_or_create_owned(
+/// The parameters of a new directory with this descriptor.
+pub fn parameters(security: Bytes) -> CreateParams {
+    CreateParams {
+        security: Some(security),
+        stable: true,
+        ..CreateParams::new(FileKind::Directory, FileAttributes::NONE)
+    }
+}
+
+/// Creates a directory that [`find`] has not found, or returns the one that another node has created since.
+pub async fn create(
     node: &Node,
     vfs: &dyn Vfs,
     parent: &DirRef,
     name: &str,
-    security: &Bytes,
-    owner: Option<UnixOwner>,
+    params: &CreateParams,
 ) -> VfsResult<DirRef> {
-    if let Some(existing) = find(node, vfs, parent, name).await? {
-        return Ok(existing);
-    }
-    let params = CreateParams {
-        security: Some(security.clone()),
-        owner,
-        stable: true,
-        ..CreateParams::new(FileKind::Directory, FileAttributes::NONE)
-    };
-    let created = vfs.create_exclusive(node.issuer(), parent, name, &params).await;
+    let created = vfs.create_exclusive(node.issuer(), parent, name, params).await;
     vfs.invalidate_names(Some(&[parent.key]));
     match created {
         Ok(key) => {

@@ -59,6 +59,8 @@ pub struct CreateParams {
     pub in_own_directory: bool,
     /// The intent of an object that cannot be staged. A crash may leave the object without this marker.
     pub marker: Option<IntentMarker>,
+    /// True for a directory that is to get a quota. On btrfs, [`Vfs::create_exclusive`](super::Vfs) creates a subvolume.
+    pub for_quota: bool,
 }
 
 impl CreateParams {
@@ -76,6 +78,7 @@ impl CreateParams {
             stable: false,
             in_own_directory: false,
             marker: None,
+            for_quota: false,
         }
     }
 }

@@ -90,8 +90,10 @@ impl VolumeState {
         // On btrfs, syncing an unlinked file may do nothing.
         let needs_own_sync =
             params.stable && self.journaled_device != Some(device_of(parent.statx));
-        let is_on_slow_mount =
-            || !self.subvolume.contains(parent.statx) && links_tmpfiles_slowly(parent.fd);
+        let is_on_slow_mount = || {
+            !self.subvolume.shares_file_system_with(parent.statx)
+                && links_tmpfiles_slowly(parent.fd)
+        };
         if params.kind == FileKind::File
             && self.supports_tmpfile
             && !needs_own_sync
@@ -130,7 +132,10 @@ impl VolumeState {
         params: &CreateParams,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         let temporary_name = new_temporary_name().map_err(os_error("name a new file"))?;
-        let (staging, fd) = self.create_in_staging(node, dir, &temporary_name, params.kind)?;
+        let (staging, fd) = match params.for_quota && self.is_btrfs {
+            true => self.create_subvolume_in_staging(node, dir, &temporary_name)?,
+            false => self.create_in_staging(node, dir, &temporary_name, params.kind)?,
+        };
         let created = self.initialize_object(&fd, params, parent, CreationSite::Staging(&staging));
         let fd = self.stays_open_when_moved(params.kind).then_some(fd);
         let created = created.and_then(|key| {

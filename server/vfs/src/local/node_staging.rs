@@ -27,6 +27,7 @@ use super::inheritance::has_chattr_flags;
 use super::metadata::now;
 use super::names::{NoReplaceResult, move_by_links, rename_no_replace};
 use super::subvolume_staging::SubvolumeStaging;
+use super::subvolumes::calls;
 use super::sync_calls;
 use super::volume::{DIRECTORY_MODE, VolumeState, kind_of, last_write, open_beneath};
 use super::walk::for_each_name;
@@ -173,10 +174,35 @@ impl VolumeState {
         name: &str,
         kind: FileKind,
     ) -> VfsResult<(Arc<NodeStaging>, OwnedFd)> {
+        self.with_staging(node, dir, |staging| create_empty(staging, name, kind))
+    }
+
+    /// Like [`VolumeState::create_in_staging`], for a subvolume of btrfs.
+    pub(super) fn create_subvolume_in_staging(
+        &self,
+        node: NodeId,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<(Arc<NodeStaging>, OwnedFd)> {
+        self.with_staging(node, dir, |staging| {
+            let created =
+                open_directory(staging, ".").and_then(|parent| calls::create_in(&parent, name));
+            created
+                .and_then(|()| open_directory(staging, name))
+                .map_err(os_error("create a subvolume"))
+        })
+    }
+
+    fn with_staging(
+        &self,
+        node: NodeId,
+        dir: &DirRef,
+        create: impl Fn(BorrowedFd<'_>) -> VfsResult<OwnedFd>,
+    ) -> VfsResult<(Arc<NodeStaging>, OwnedFd)> {
         let _no_renewal = self.renew_staging_if_due(node);
         let attempt = || {
             let staging = self.staging_of(node, self.subvolume_staging_for(dir)?)?;
-            create_empty(staging.fd(), name, kind).map(|fd| (staging, fd))
+            create(staging.fd()).map(|fd| (staging, fd))
         };
         match attempt() {
             // The directory is empty most of the time, and a program of a host may have removed it.

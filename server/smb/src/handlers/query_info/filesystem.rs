@@ -52,11 +52,15 @@ async fn limited_statistics(
     let mut sizes = statistics(ctx, open).await?;
     let limits = ctx.node.cluster.state().share(ctx.tree.share).map(|share| {
         let policy = &share.settings.policy;
-        (policy.size_limit, policy.time_machine_limit)
+        (policy.size_limit, policy.home_limit, policy.time_machine_limit)
     });
-    let (size_limit, time_machine_limit) = limits.unwrap_or_default();
+    let (size_limit, home_limit, time_machine_limit) = limits.unwrap_or_default();
     if let Some(limit) = size_limit {
-        sizes = sizes.within_limit(limit, quota_usage(ctx).await?);
+        let share = VolumePath::parse(&ctx.tree.settings.path)?;
+        sizes = sizes.within_limit(limit, quota_usage(ctx, &share, limit).await?);
+    }
+    if let Some(limit) = home_limit.filter(|_| ctx.tree.settings.policy.home_directories) {
+        sizes = sizes.within_limit(limit, quota_usage(ctx, &ctx.tree.root.path, limit).await?);
     }
     if let Some(limit) = time_machine_limit {
         let used =
@@ -66,10 +70,16 @@ async fn limited_statistics(
     Ok(sizes)
 }
 
-/// Bytes that the share uses, as the storage's quota counts them.
-async fn quota_usage(ctx: &RequestContext) -> Result<u64, RequestFailure> {
-    let path = VolumePath::parse(&ctx.tree.settings.path)?;
-    Ok(DirectoryQuota::usage(ctx.namespace().await?.quota(ctx.node.issuer(), &path).await)?)
+/// The part of a directory's `limit` that is not free, as the storage's quota counts it.
+async fn quota_usage(
+    ctx: &RequestContext,
+    path: &VolumePath,
+    limit: u64,
+) -> Result<u64, RequestFailure> {
+    let quota = ctx.namespace().await?.quota(ctx.node.issuer(), path).await;
+    // The quota is below the limit by what other home directories take of their share's limit.
+    let withheld = quota.as_ref().ok().and_then(|quota| limit.checked_sub(quota.limit?));
+    Ok(DirectoryQuota::usage(quota)?.saturating_add(withheld.unwrap_or(0)))
 }
 
 /// Sizes of the file system that contains the open file. Other file systems may be mounted below a
