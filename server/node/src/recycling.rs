@@ -53,12 +53,13 @@ pub async fn recycle(
     if is_excluded || !is_in_share {
         return Ok(RecycleResult::Bypassed);
     }
-    let step =
+    let mut step =
         RecycleStep { node, vfs, file, root, directories, user: &request.deleted_by, duty, stable };
     let mut attempts = 1;
     loop {
         match step.run().await {
             Err(error) if error.is_gone() && attempts < ATTEMPTS_MAX => attempts += 1,
+            Err(VfsError::LeavesVolume) if step.use_inner_bin() => {}
             // Otherwise users could never delete these files, or make room on a full share.
             Err(
                 error @ (VfsError::LeavesVolume
@@ -88,6 +89,23 @@ struct RecycleStep<'a> {
 }
 
 impl RecycleStep<'_> {
+    /// Switches to the next bin on the way to the file: that of a home directory, or of a share within this one. No file can be
+    /// moved out of such a directory if it has a quota. False if there is no such bin.
+    fn use_inner_bin(&mut self) -> bool {
+        let state = self.node.cluster.state();
+        let mut root = self.root.clone();
+        for (index, name) in self.directories.iter().enumerate() {
+            root = root.join(name);
+            let bin = root.join(recycle_bin::DIRECTORY_NAME);
+            if recycle_bin::is_reserved(&state, self.file.key.volume, bin.as_str()) {
+                self.directories.drain(..=index);
+                self.root = root;
+                return true;
+            }
+        }
+        false
+    }
+
     /// Returns the new directory of the file.
     async fn run(&self) -> VfsResult<DirRef> {
         if self.file.dir.depth() + ADDED_DEPTH >= MAX_DEPTH {
