@@ -54,6 +54,10 @@ pub enum SnapshotError {
         "a snapshot would lack the file system that is mounted at {0}: make that a volume of its own"
     )]
     NestedMount(String),
+    #[error(
+        "clients keep changing several subvolumes of the shares, which btrfs cannot copy at one moment: try again, or put fewer shares into the set"
+    )]
+    NotSimultaneous,
     #[error("another program has made a snapshot in the same second: try again")]
     Exists,
     #[error("the snapshot command has failed: {0}")]
@@ -110,12 +114,14 @@ pub trait SnapshotProvider: Send + Sync + fmt::Debug {
         access: SnapshotAccess,
     ) -> Result<(), SnapshotError>;
 
-    /// Every error but [`SnapshotError::Exists`] may leave a part of the snapshot. Returns what the snapshot lacks.
+    /// Every error but [`SnapshotError::Exists`] may leave a part of the snapshot. Returns what the snapshot lacks. The trees
+    /// of the directories `simultaneous` are all copied as they are at one moment.
     async fn create(
         &self,
         issuer: IoIssuer,
         time: FileTime,
         access: SnapshotAccess,
+        simultaneous: Vec<VolumePath>,
     ) -> Result<Vec<OmittedSubvolume>, SnapshotError>;
 
     /// Deletes whatever exists of a snapshot.

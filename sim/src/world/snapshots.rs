@@ -69,6 +69,7 @@ impl SnapshotProvider for SimSnapshots {
         issuer: IoIssuer,
         time: FileTime,
         _: SnapshotAccess,
+        _: Vec<VolumePath>,
     ) -> Result<Vec<OmittedSubvolume>, SnapshotError> {
         let id = SnapshotId { volume: self.volume, time };
         self.step(issuer).await?;

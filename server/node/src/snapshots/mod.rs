@@ -20,7 +20,9 @@ use holdfast_cluster::state::limits;
 use holdfast_cluster::version::RELEASE_0_6;
 use holdfast_proto::fsctl::srv_enumerate_snapshots::token;
 use holdfast_proto::types::{FileTime, VolumeId};
-use holdfast_vfs::{OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotProvider, VfsError};
+use holdfast_vfs::{
+    OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotProvider, VfsError, VolumePath,
+};
 
 use crate::Node;
 use crate::ports::SubmitError;
@@ -155,9 +157,11 @@ impl SnapshotJob {
     ) -> Result<(), SnapshotFailure> {
         let root = self.provider.root_at(self.id.time)?.as_str().to_owned();
         self.record(SnapshotStep::BeginCreation { origin, root }).await?;
-        let created = self.provider.create(self.node.issuer(), self.id.time, access);
+        let needed = self.directories_of_set(origin);
+        let created =
+            self.provider.create(self.node.issuer(), self.id.time, access, needed.clone());
         let result = self.with_node_lease(created).await.and_then(|omitted| {
-            match omitted.iter().find(|omitted| !self.may_omit(origin, omitted)) {
+            match omitted.iter().find(|omitted| !self.may_omit(&needed, omitted)) {
                 Some(needed) => Err(SnapshotError::Incomplete(needed.clone())),
                 None => Ok(omitted),
             }
@@ -178,22 +182,28 @@ impl SnapshotJob {
         Ok(())
     }
 
-    /// A snapshot may be incomplete only if its users learn that. Nodes of older releases do not, and backup programs cannot.
-    fn may_omit(&self, origin: SnapshotOrigin, omitted: &OmittedSubvolume) -> bool {
+    /// The directories of the shares on this volume, if the snapshot is for a shadow copy set.
+    fn directories_of_set(&self, origin: SnapshotOrigin) -> Vec<VolumePath> {
         let state = self.node.cluster.state();
         let set = match origin {
             SnapshotOrigin::ShadowCopy { set } => state.snapshots().set(set),
             _ => None,
         };
         let copies = set.into_iter().flat_map(|set| &set.copies);
-        let mut shares = copies.filter_map(|copy| state.share(copy.share));
+        let shares = copies.filter_map(|copy| Some(&state.share(copy.share)?.settings));
+        // A share with an invalid path cannot be added to a set.
+        shares
+            .filter(|share| share.volume == self.id.volume)
+            .filter_map(|share| VolumePath::parse(&share.path).ok())
+            .collect()
+    }
+
+    /// A snapshot may be incomplete only if its users learn that. Nodes of older releases do not, and backup programs cannot.
+    fn may_omit(&self, needed: &[VolumePath], omitted: &OmittedSubvolume) -> bool {
         let omitted = Path::new(&omitted.path);
-        state.version() >= RELEASE_0_6
-            && !shares.any(|share| {
-                let path = Path::new(share.settings.path.trim_matches('/'));
-                share.settings.volume == self.id.volume
-                    && (path.starts_with(omitted) || omitted.starts_with(path))
-            })
+        let overlaps = |path: &Path| path.starts_with(omitted) || omitted.starts_with(path);
+        self.node.cluster.state().version() >= RELEASE_0_6
+            && !needed.iter().any(|directory| overlaps(Path::new(directory.as_str())))
     }
 
     async fn delete(self, begin: SnapshotStep) -> Result<(), SnapshotFailure> {

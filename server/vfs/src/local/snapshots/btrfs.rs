@@ -1,6 +1,6 @@
 //! Snapshots of a btrfs subvolume, with the subvolumes in it.
 //!
-//! btrfs copies a nested subvolume as an empty placeholder, and each share with a size limit is one. So each gets a snapshot
+//! btrfs copies a nested subvolume as an empty placeholder, and most shares are one. So each gets a snapshot
 //! of its own, which replaces the placeholder, and the tree gets its name when it is complete. The placeholder of a subvolume that
 //! cannot be copied stays.
 
@@ -10,6 +10,7 @@ use rustix::fs::RenameFlags;
 use rustix::io::Errno;
 
 use super::btrfs_directory;
+use super::btrfs_moment::SimultaneousCopies;
 use crate::byte_names::encode_name;
 use crate::local::quota::btrfs::may_reach_limit;
 use crate::local::subvolumes::calls::{self, Location, open_directory, snapshot_in};
@@ -24,6 +25,7 @@ pub(super) fn create(
     directory: &VolumePath,
     name: &str,
     access: SnapshotAccess,
+    simultaneous: &[VolumePath],
 ) -> Result<Vec<OmittedSubvolume>, Errno> {
     if let Err(errno) = Reserve::keep(root) {
         tracing::warn!(%errno, "cannot keep a reserve for snapshots on the volume");
@@ -32,11 +34,22 @@ pub(super) fn create(
         let parent = btrfs_directory::open_or_create(root, directory)?;
         delete_unfinished(&parent, name)?;
         let partial = partial_name(name);
-        let mut copier = TreeCopier { parent: &parent, name, access, omitted: Vec::new() };
-        let nested =
-            nested::directly_within(root, "", directory.components().next(), &mut copier.omitted)?;
-        snapshot_in(root, &parent, &partial, SnapshotAccess::Writable)?;
-        copier.complete(root, &open_directory(&parent, &partial)?, "", nested)?;
+        let snapshots = directory.components().next();
+        let holder = holder_name(name);
+        let simultaneous =
+            SimultaneousCopies::take((root, snapshots), simultaneous, (&parent, &holder))?;
+        let mut copier = TreeCopier {
+            parent: &parent,
+            name,
+            access,
+            snapshots,
+            simultaneous,
+            omitted: Vec::new(),
+        };
+        let nested = nested::directly_within(root, "", snapshots, &mut copier.omitted)?;
+        let copy = copier.copy(root, &partial)?;
+        copier.complete(root, &copy, "", nested)?;
+        delete_tree(&parent, &holder)?;
         let renamed =
             rustix::fs::renameat_with(&parent, &partial, &parent, name, RenameFlags::NOREPLACE);
         if renamed.is_err() {
@@ -70,7 +83,13 @@ fn staged_name(name: &str) -> String {
     format!("{name}.nested")
 }
 
+/// The name of the subvolume with the [`SimultaneousCopies`].
+fn holder_name(name: &str) -> String {
+    format!("{name}.simultaneous")
+}
+
 fn delete_unfinished(parent: &OwnedFd, name: &str) -> Result<(), Errno> {
+    delete_tree(parent, &holder_name(name))?;
     delete_tree(parent, &staged_name(name))?;
     delete_tree(parent, &partial_name(name))
 }
@@ -80,18 +99,52 @@ struct TreeCopier<'a> {
     parent: &'a OwnedFd,
     name: &'a str,
     access: SnapshotAccess,
+    /// The entry of the volume's root that contains the snapshots.
+    snapshots: Option<&'a str>,
+    simultaneous: Option<SimultaneousCopies>,
     omitted: Vec<OmittedSubvolume>,
 }
 
 impl TreeCopier<'_> {
+    /// Puts a writable copy of `source` into the directory of snapshots, and opens it.
+    fn copy(&self, source: &OwnedFd, name: &str) -> Result<OwnedFd, Errno> {
+        if let Some(copies) = &self.simultaneous
+            && let Some(taken) = copies.name_of(source)?
+        {
+            rustix::fs::renameat(&copies.holder, taken, self.parent, name)?;
+        } else {
+            snapshot_in(source, self.parent, name, SnapshotAccess::Writable)?;
+        }
+        open_directory(self.parent, name)
+    }
+
+    /// Adds the subvolumes that have come between the listing `nested` and the copy, such as a new user's home directory.
+    fn add_arrivals(
+        &self,
+        (source, copy): (&OwnedFd, &OwnedFd),
+        path: &str,
+        nested: &mut Vec<NestedSubvolume>,
+    ) -> Result<(), Errno> {
+        let snapshots = self.snapshots.filter(|_| path.is_empty());
+        // The first listing has reported the subvolumes that cannot be reached.
+        let mut arrivals = nested::directly_within(source, path, snapshots, &mut Vec::new())?;
+        arrivals.retain(|arrival| {
+            nested.iter().all(|listed| listed.id != arrival.id)
+                && open_directory(copy, &arrival.location.path()).is_ok_and(is_placeholder)
+        });
+        nested.append(&mut arrivals);
+        Ok(())
+    }
+
     /// Replaces the placeholders in `copy`, the new snapshot of the subvolume `source` at `path`, and seals it.
     fn complete(
         &mut self,
         source: &OwnedFd,
         copy: &OwnedFd,
         path: &str,
-        nested: Vec<NestedSubvolume>,
+        mut nested: Vec<NestedSubvolume>,
     ) -> Result<(), Errno> {
+        self.add_arrivals((source, copy), path, &mut nested)?;
         for subvolume in nested {
             let path = nested::join(path, &subvolume.location);
             let grafted = subvolume.open(source).and_then(|source| {
@@ -131,8 +184,7 @@ impl TreeCopier<'_> {
         let directory = open_directory(enclosing, &location.directory)?;
         let before = rustix::fs::fstat(&directory)?;
         let staged = staged_name(self.name);
-        snapshot_in(source, self.parent, &staged, SnapshotAccess::Writable)?;
-        let copy = open_directory(self.parent, &staged)?;
+        let copy = self.copy(source, &staged)?;
         rustix::fs::renameat(self.parent, &staged, &directory, &*encode_name(&location.name))?;
         if let Err(errno) = restore_write_time(&directory, &before) {
             tracing::debug!(%errno, "a directory in a snapshot has the time of the snapshot");

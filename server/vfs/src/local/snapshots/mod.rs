@@ -6,6 +6,7 @@
 
 mod btrfs;
 mod btrfs_directory;
+mod btrfs_moment;
 mod ceph_fuse;
 mod provider;
 mod snapper;

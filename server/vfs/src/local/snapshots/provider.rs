@@ -10,6 +10,7 @@ use holdfast_system::mounts::MountTable;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
+use super::btrfs_moment::KEEPS_CHANGING;
 use super::{VolumeSnapshots, btrfs};
 use crate::local::btrfs_ioctl::SUBVOLUME_INODE;
 use crate::local::errno::os_error;
@@ -99,6 +100,7 @@ impl LocalProvider {
         result.map_err(|errno| match (errno, &self.method) {
             (Errno::EXIST, _) => SnapshotError::Exists,
             (Errno::PERM | Errno::ACCESS, SnapshotMethod::Btrfs) => SnapshotError::BtrfsPermission,
+            (KEEPS_CHANGING, SnapshotMethod::Btrfs) => SnapshotError::NotSimultaneous,
             (Errno::DQUOT, SnapshotMethod::Btrfs) => SnapshotError::BtrfsLimit,
             (Errno::ACCESS, SnapshotMethod::CephFs) => SnapshotError::CephPermission,
             (Errno::PERM, SnapshotMethod::CephFs) => SnapshotError::CephForbidden,
@@ -152,6 +154,7 @@ impl SnapshotProvider for LocalProvider {
         _issuer: IoIssuer,
         time: FileTime,
         access: SnapshotAccess,
+        simultaneous: Vec<VolumePath>,
     ) -> Result<Vec<OmittedSubvolume>, SnapshotError> {
         let (directory, name) = self.location(time)?;
         let path = directory.join(&name);
@@ -160,7 +163,8 @@ impl SnapshotProvider for LocalProvider {
         }
         match &self.method {
             SnapshotMethod::Btrfs => {
-                self.run(move |root| btrfs::create(root, &directory, &name, access)).await
+                self.run(move |root| btrfs::create(root, &directory, &name, access, &simultaneous))
+                    .await
             }
             SnapshotMethod::CephFs => {
                 self.run(move |root| rustix::fs::mkdirat(root, path.as_str(), DIRECTORY_MODE))

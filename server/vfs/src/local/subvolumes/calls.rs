@@ -22,6 +22,8 @@ const INO_LOOKUP: Opcode = opcode::read_write::<IoctlWords>(IOCTL_GROUP, 18);
 /// Words: the descriptor of the source, a transaction id, the flags, four that stay zero, and the name.
 const SNAP_CREATE_V2: Opcode = opcode::write::<IoctlWords>(IOCTL_GROUP, 23);
 const SUBVOL_SETFLAGS: Opcode = opcode::write::<u64>(IOCTL_GROUP, 26);
+/// Word 43 is the last transaction that has changed an inode of the subvolume.
+const GET_SUBVOL_INFO: Opcode = opcode::read::<[u64; 63]>(IOCTL_GROUP, 60);
 /// Words: the first id to report, 255 pairs of subvolume id and directory inode, and a byte with their number.
 const GET_SUBVOL_ROOTREF: Opcode = opcode::read_write::<IoctlWords>(IOCTL_GROUP, 61);
 /// Words: directory inode, subvolume id, 32 for the name, and the path of the directory.
@@ -63,6 +65,12 @@ pub fn open_directory(parent: &OwnedFd, path: &str) -> Result<OwnedFd, Errno> {
 
 pub fn id_of(subvolume: &OwnedFd) -> Result<u64, Errno> {
     Ok(ioctl::<INO_LOOKUP>(subvolume, &[0, SUBVOLUME_INODE])?[0])
+}
+
+/// The last transaction that has changed a file or directory of the subvolume. A new snapshot has that of its source. Writes count
+/// once they have left the page cache. The replay of the log after a crash does not count.
+pub fn last_change_of(subvolume: &OwnedFd) -> Result<u64, Errno> {
+    Ok(ioctl::<GET_SUBVOL_INFO>(subvolume, &[])?[43])
 }
 
 pub fn create_in(parent: &OwnedFd, name: &str) -> Result<(), Errno> {

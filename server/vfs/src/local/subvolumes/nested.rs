@@ -10,7 +10,7 @@ use crate::{OmissionCause, OmittedSubvolume};
 
 /// A subvolume directly within another.
 pub struct NestedSubvolume {
-    id: u64,
+    pub id: u64,
     pub location: Location,
 }
 
