@@ -12,6 +12,7 @@ use holdfast_vfs::{RestoreId, VfsError, VolumePath};
 
 use crate::ports::SubmitError;
 use crate::request::{RequestContext, RequestFailure};
+use crate::session::DiskTree;
 use crate::{Node, duties, locations};
 
 /// How often a restore is submitted while other steps use its location, and the pause in between.
@@ -107,4 +108,24 @@ pub async fn may_have_overlapped(
     drop(state);
     ctx.wait_for_state(|state| !is_running(state)).await?;
     Ok(true)
+}
+
+/// The request's tree connect with the directory that is at the path of its root now, which after a conversion is a
+/// copy of the former one. None if it is the same directory.
+pub async fn follow_replaced_root(
+    ctx: &RequestContext,
+) -> Result<Option<Arc<DiskTree>>, RequestFailure> {
+    // Only shares on btrfs are converted, and no other file system counts as having checksums.
+    if !ctx.tree.volume.has_data_checksums() {
+        return Ok(None);
+    }
+    let former = &ctx.tree.root;
+    let root = match ctx.namespace().await?.share_root(ctx.node.issuer(), &former.path).await {
+        Ok(root) if root.key != former.key => root,
+        // The request's own failure is the one to report.
+        Ok(_) | Err(_) => return Ok(None),
+    };
+    tracing::info!(share = %ctx.tree.settings.name, path = %root.path, "a tree connect continues in the directory that has replaced its root");
+    ctx.session.replace_root(ctx.tree.id, former.key, &root);
+    Ok(Some(Arc::new(DiskTree { root, ..DiskTree::clone(&ctx.tree) })))
 }

@@ -73,6 +73,7 @@ impl Staging<'_> {
         Ok(RestorePlan {
             path: top.clone(),
             swap: Swap::Entry { staging, inode: staged.st_ino, modified, may_replace },
+            unchanged: Vec::new(),
         })
     }
 
@@ -108,7 +109,11 @@ impl Staging<'_> {
             refills.push(part.refill);
             pending.extend(part.fixed_below);
         }
-        Ok(RestorePlan { path: top.to_owned(), swap: Swap::Contents(refills) })
+        Ok(RestorePlan {
+            path: top.to_owned(),
+            swap: Swap::Contents(refills),
+            unchanged: Vec::new(),
+        })
     }
 
     /// Without a `source`, the directory is newer than the image, and becomes empty.

@@ -30,7 +30,8 @@ use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{ClusterState, PrivilegeGrant};
 use holdfast_proto::msg::create::AppleCapabilities;
-use holdfast_proto::types::{ClientGuid, SessionId, Sid, VolumeId};
+use holdfast_proto::types::{ClientGuid, FileKey, SessionId, Sid, VolumeId};
+use holdfast_vfs::DirRef;
 use parking_lot::Mutex;
 
 pub use channel_sequence::{ChannelSequenceState, OutstandingRequest};
@@ -347,6 +348,15 @@ impl Session {
             *entry = TreeConnect::Disk(Arc::clone(&current));
         }
         current
+    }
+
+    /// Gives a tree connect another root, if it still has the root `former`.
+    pub fn replace_root(&self, id: u32, former: FileKey, root: &DirRef) {
+        if let Some(TreeConnect::Disk(tree)) = self.tables.lock().trees.get_mut(&id)
+            && tree.root.key == former
+        {
+            Arc::make_mut(tree).root = root.clone();
+        }
     }
 
     /// Adds a tree connect; `make` is given its id.

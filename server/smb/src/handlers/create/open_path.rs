@@ -69,6 +69,11 @@ pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
             attempts.record_failure(RetryCause::OutdatedLookup)?;
             continue;
         }
+        if let Err(RequestFailure::Status { status: NtStatus::FILE_NOT_AVAILABLE, .. }) = result
+            && let Some(tree) = Box::pin(restores::follow_replaced_root(ctx)).await?
+        {
+            return Box::pin(run(&RequestContext { tree, ..ctx.clone() }, plan)).await;
+        }
         let result = match result {
             Err(failure) if plan.terms.replay => {
                 Box::pin(replay::attach_to_moved_open(ctx, plan, failure)).await

@@ -13,8 +13,8 @@ use rustix::io::Errno;
 
 use super::RestorePhase::{Abandoned, Done, Emptying, Filling, Staging};
 use super::{
-    NEW_FILES, OLD_FILES, ObjectMetadata, Refill, RestoreDirectory, RestorePhase, RestorePlan,
-    Swap, entry_names, open_directory, stat_entry,
+    Fingerprint, NEW_FILES, OLD_FILES, ObjectMetadata, Refill, RestoreDirectory, RestorePhase,
+    RestorePlan, Swap, entry_names, open_directory, stat_entry,
 };
 use crate::byte_names::encode_name;
 use crate::local::errno::errno_to_vfs_error;
@@ -94,7 +94,14 @@ impl VolumeState {
 
     /// Records what is needed to undo the restore, and takes away root's right to abandon it.
     fn claim(&self, directory: &RestoreDirectory) -> VfsResult<()> {
-        match directory.plan().map_err(record_error)?.swap {
+        let plan = directory.plan().map_err(record_error)?;
+        for expected in &plan.unchanged {
+            let found = Fingerprint::take(self.root(), &expected.path, || {});
+            if found.map_err(|(path, errno)| at(&path)(errno))? != *expected {
+                return Err(changed_meanwhile());
+            }
+        }
+        match plan.swap {
             Swap::Entry { .. } => {}
             Swap::Contents(refills) => {
                 let read = |refill: &Refill| {
@@ -351,6 +358,11 @@ fn record_error(error: io::Error) -> VfsError {
             VfsError::Io { operation: OPERATION, reason: format!("its plan is damaged: {error}") }
         }
     }
+}
+
+fn changed_meanwhile() -> VfsError {
+    let reason = "files were changed while they were being copied. Try again, or keep the clients out with `holdfast share deny`";
+    VfsError::Io { operation: "cannot convert", reason: reason.to_owned() }
 }
 
 fn abandoned() -> VfsError {

@@ -4,11 +4,13 @@
 //! any length. Names are those of [`crate::byte_names`].
 
 mod commit;
+mod fingerprint;
 mod object_metadata;
 mod plan;
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+pub use fingerprint::Fingerprint;
 pub use object_metadata::ObjectMetadata;
 pub use plan::{NEW_FILES, OLD_FILES, Refill, RestoreDirectory, RestorePhase, RestorePlan, Swap};
 use rustix::fs::{AtFlags, Dir, Stat};

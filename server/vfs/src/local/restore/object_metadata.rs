@@ -8,8 +8,11 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use crate::byte_names::{decode_name, encode_name};
+use crate::local::dos_attributes::{DOS_ATTRIBUTE, DosAttributes, StoredChangeTime};
+use crate::local::fs_object::FsObject;
 use crate::local::identity::ID_ATTRIBUTE;
 use crate::local::reparse::REPARSE_ATTRIBUTE;
+use crate::local::volume::{birth_time, last_change, last_write};
 use crate::local::volume_id_file::INODE_IDS_ATTRIBUTE;
 
 /// XATTR_SIZE_MAX and XATTR_LIST_MAX of Linux.
@@ -45,6 +48,27 @@ impl ObjectMetadata {
             modified: (stat.st_mtime, stat.st_mtime_nsec as i64),
             attributes: read_attributes(object)?,
         })
+    }
+
+    /// Stores the CreationTime and ChangeTime that clients see of `object`. A file that the host has created has them from its
+    /// inode, and a copy gets another one.
+    pub fn keep_times_of(&mut self, object: BorrowedFd<'_>) -> Result<(), Errno> {
+        let statx = FsObject::Open(object).statx()?;
+        let stored = self.attributes.get(DOS_ATTRIBUTE);
+        let stored = stored.and_then(|value| DosAttributes::decode(value)).unwrap_or_default();
+        let change = StoredChangeTime {
+            change_time: last_change(&statx),
+            last_write_time: last_write(&statx),
+        };
+        let complete = DosAttributes {
+            creation: stored.creation.or(Some(birth_time(&statx))),
+            change: stored.change.or(Some(change)),
+            ..stored
+        };
+        if complete != stored {
+            self.attributes.insert(DOS_ATTRIBUTE.to_owned(), complete.encode());
+        }
+        Ok(())
     }
 
     /// Without what a faithful copy on another file system may lack, or what reading it changes.

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{ObjectMetadata, entry_names, open_directory, stat_entry};
+use super::{Fingerprint, ObjectMetadata, entry_names, open_directory, stat_entry};
 use crate::RestoreId;
 use crate::local::volume::{FILE_MODE, open_beneath};
 use crate::name_rules::RESTORES_DIRECTORY;
@@ -32,6 +32,9 @@ pub struct RestorePlan {
     /// The file or directory that is restored.
     pub path: String,
     pub swap: Swap,
+    /// The node moves nothing unless these files are as they were. A conversion has copied them while clients could change them.
+    #[serde(default)]
+    pub unchanged: Vec<Fingerprint>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
