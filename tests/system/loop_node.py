@@ -63,6 +63,20 @@ class LoopNode:
         if f" {self.volume} " in run("cat", "/proc/self/mounts"):
             run("umount", "--lazy", self.volume)
 
+    def cut_power(self) -> None:
+        """The volume loses what the kernel has not written to its disk."""
+        disk = self.directory / "disk"
+        run("cp", "--sparse=always", self.image, disk)
+        self.unmount()
+        disk.rename(self.image)
+        # Another program's mount namespace may keep the old disk mounted.
+        if (
+            run("blkid", "-o", "value", "-s", "TYPE", self.image).strip() == "xfs"
+            and "nouuid" not in self.mount_options
+        ):
+            self.mount_options += ",nouuid"
+        self.mount()
+
     def start(self) -> None:
         self.cluster.start(NODE)
         until("the node serves", lambda: ", serving," in self.attempt("status").stdout)

@@ -79,18 +79,6 @@ def kill_node_at(node: LoopNode, call: str, number: int, snapshot: str, path: li
     return None if server.poll() is None else command
 
 
-def cut_power(node: LoopNode) -> None:
-    """The volume loses what the kernel has not written to its disk."""
-    disk = node.directory / "disk"
-    run("cp", "--sparse=always", node.image, disk)
-    node.unmount()
-    disk.rename(node.image)
-    # Another program's mount namespace may keep the old disk mounted.
-    if run("blkid", "-o", "value", "-s", "TYPE", node.image).strip() == "xfs" and "nouuid" not in node.mount_options:
-        node.mount_options += ",nouuid"
-    node.mount()
-
-
 @pytest.mark.parametrize("path", [["folder"], []], ids=["folder", "share"])
 @pytest.mark.parametrize("file_system", ["btrfs", "xfs"])
 def test_the_power_is_cut_at_each_step_of_the_node(new_loop_node, file_system, path):
@@ -104,7 +92,7 @@ def test_the_power_is_cut_at_each_step_of_the_node(new_loop_node, file_system, p
                 break
             command.kill()
             command.wait()
-            cut_power(node)
+            node.cut_power()
             cuts += 1
             if path:
                 assert contents(node.volume / "data") in (DAMAGED, restored_state(path)), (call, number)

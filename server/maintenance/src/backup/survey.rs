@@ -125,7 +125,9 @@ impl Surveyor<'_> {
             self.survey.distant_times.extend(DistantTime::of(entry.path, &status));
         }
         let open = |kind: OFlags| {
-            let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | kind;
+            // A new access time would be a change that `btrfs send` has to pass on.
+            let flags =
+                OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NOATIME | OFlags::CLOEXEC | kind;
             rustix::fs::openat(entry.directory, entry.name, flags, Mode::empty()).map(File::from)
         };
         match FileType::from_raw_mode(status.st_mode) {

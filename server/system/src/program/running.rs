@@ -92,6 +92,17 @@ impl RunningProgram {
         Ok(output)
     }
 
+    /// Returns the program's output, which must be a pipe. Ends the program, and returns None, if that exceeds `bytes_max`.
+    pub fn short_output(mut self, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
+        let stdout = self.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let mut output = Vec::new();
+        if stdout.take(bytes_max + 1).read_to_end(&mut output)? as u64 > bytes_max {
+            self.child.kill()?;
+            return self.child.wait().map(|_| None);
+        }
+        self.finish().map(|()| Some(output))
+    }
+
     /// Passes the program's output to `receiver`, and returns its length once both have succeeded. `progress` gets the
     /// length so far.
     pub fn pipe_to(self, receiver: RunningProgram, progress: impl FnMut(u64)) -> io::Result<u64> {

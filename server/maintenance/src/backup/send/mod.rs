@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod authorization;
+mod changes;
 pub mod lender;
 pub mod reader;
 pub mod receiver;

@@ -3,6 +3,7 @@
 //! Between two copies, the volume has at most one snapshot of each subvolume for the backup.
 
 use std::fs::File;
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context, anyhow, bail};
@@ -12,6 +13,7 @@ use holdfast_terminal::progress_poller::ProgressPoller;
 use holdfast_vfs::SnapshotAccess;
 use holdfast_vfs::local::subvolumes;
 
+use super::changes::is_unchanged;
 use super::reader::UPDATE_SITE;
 use super::receiver::{COMMIT, DIGEST, GREETING, LIST, RECEIVE, REFUSAL, TAKES_HOLES};
 use super::stream::{can_send_holes, send_command};
@@ -70,8 +72,18 @@ impl SiteWriter {
         tree.remove_unsendable(&self.suspects)?;
         let parents = self.directory.snapshots()?;
         let mut sent_bytes = 0;
-        for part in &description.manifest.parts {
+        let mut progress = ProgressPoller::without_limit();
+        for part in &mut description.manifest.parts {
+            progress.report(&format!("looking for changes in {}", part.subject()));
+            let snapshot = self.take_snapshot(tree, part)?;
             let parent = parents.iter().find(|name| name.is_of_same_subvolume(&part.name));
+            if let Some(parent) = parent
+                && is_unchanged(&snapshot, &self.directory.join(parent.as_str()))?
+            {
+                // The other site builds the copy with the part that it has.
+                part.name = parent.clone();
+                continue;
+            }
             sent_bytes += self.send_what_can_be_read(tree, part, parent)?;
             self.arrived.retain(|other| !other.is_of_same_subvolume(&part.name));
             self.arrived.push(part.name.clone());
@@ -91,7 +103,7 @@ impl SiteWriter {
         mut parent: Option<&PartName>,
     ) -> anyhow::Result<u64> {
         loop {
-            let error = match self.send(tree, part, parent) {
+            let error = match self.send(part, parent) {
                 Ok(bytes) => return Ok(bytes),
                 Err(error) => error.to_string(),
             };
@@ -106,22 +118,25 @@ impl SiteWriter {
                     "The changes of {} have a path that is too long, so all of it is sent.",
                     part.subject()
                 );
-            } else if !(is_read_error && tree.remove_damaged(&part.path)?) {
+            } else if is_read_error && tree.remove_damaged(&part.path)? {
+                self.take_snapshot(tree, part)?;
+            } else {
                 bail!("cannot send {}: {error}", part.subject());
             }
         }
     }
 
-    fn send(
-        &self,
-        tree: &SourceTree,
-        part: &Part,
-        parent: Option<&PartName>,
-    ) -> anyhow::Result<u64> {
+    /// Returns the path of a new read-only snapshot of the part.
+    fn take_snapshot(&self, tree: &SourceTree, part: &Part) -> anyhow::Result<PathBuf> {
         let snapshot = self.directory.join(part.name.as_str());
         let source = open_beneath(&File::open(&tree.root)?, &part.path)?;
         subvolumes::delete(&snapshot)?;
         subvolumes::snapshot(&pinned_path(&source), &snapshot, SnapshotAccess::ReadOnly)?;
+        Ok(snapshot)
+    }
+
+    fn send(&self, part: &Part, parent: Option<&PartName>) -> anyhow::Result<u64> {
+        let snapshot = self.directory.join(part.name.as_str());
         let mut btrfs = send_command()?;
         if self.sends_holes {
             btrfs = btrfs.args(["--proto", "2"]);
