@@ -114,7 +114,7 @@ enum TopLevelCommand {
     /// Add, list and remove groups of users, and change who is in them
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Add, change, list and remove shares
+    /// Add, change, rename, list and remove shares
     #[command(subcommand)]
     Share(share::ShareCommand),
     /// Take over tags and resource forks that Samba stored for Macs

@@ -106,7 +106,7 @@ const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     ("cluster init --name my_files", "invalid value 'my_files'", "letters, digits and hyphens"),
     ("cluster init --token --authority a", "cannot be used with", "--authority <DIR>"),
     ("cluster set", "required arguments were not provided", "--encryption"),
-    ("cluster set --encryption on", "invalid value 'on'", "required, per-share"),
+    ("cluster set --encryption on", "invalid value 'on'", "required, desired, marked-shares"),
     ("cluster adopt-volume /srv", "invalid value '/srv'", "the number of the volume"),
     ("cluster certificates issue --node host2", "invalid value 'host2'", "node.id in"),
     ("cluster certificates init --days 1y", "invalid value '1y'", "a number of days from 1"),

@@ -118,6 +118,15 @@ class DevCluster:
         )
         return answer.stdout if answer.returncode == 0 else ""
 
+    def set_encryption(self, rule):
+        """Returns once every node applies the rule. With "marked-shares", clients sign unless they choose to encrypt."""
+        words = [binary(), "cluster", "set", "--encryption", rule, "--node-dir", self.node_dir(1)]
+        subprocess.run(words, check=True, capture_output=True, timeout=60)
+        for node in range(2, self.count + 1):
+            # The node catches up with the log before it lists.
+            words = [binary(), "group", "list", "--node-dir", self.node_dir(node)]
+            subprocess.run(words, check=True, capture_output=True, timeout=60)
+
     def leader(self, timeout=30):
         """The id of the node that leads now."""
         deadline = time.monotonic() + timeout

@@ -134,6 +134,8 @@ def main():
         sys.exit(f"cannot run here: {lacking}")
     enter_own_network()
     with DevCluster(nodes=1) as cluster:
+        # One client signs, and one encrypts.
+        cluster.set_encryption("marked-shares")
         trace = cluster.dir / "trace"
         begun = time.monotonic()
         with delayed_storage(cluster.pid(1), trace), concurrent.futures.ThreadPoolExecutor(4) as pool:

@@ -148,6 +148,7 @@ def measured_by_clients(cluster):
         figures += ["bytes_per_second"] * (one["name"] in ("read", "write"))
         must(all(one[figure] > 0 for figure in figures), f"«{one['name']}» is measured", one)
     one_server = f"{cluster.address(1)}:{cluster.port}"
+    cluster.set_encryption("marked-shares")
     signed = bench(one_server, *small, "--only", "stat,temp", "--cmac", "--folder-per-client", "--json")
     must('"signing": "AES-CMAC"' in signed.stdout, "the signature is chosen", signed)
     must(signed.returncode == 0, "clients work in folders of their own", signed)

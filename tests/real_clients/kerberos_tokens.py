@@ -290,6 +290,8 @@ def main():
         try:
             os.environ["KRB5_CONFIG"] = kdc.env["KRB5_CONFIG"]
             with DevCluster(extra=["--witness-port", str(WITNESS_PORT)]) as cluster:
+                # The client chooses which of its requests it signs, and which it encrypts.
+                cluster.set_encryption("marked-shares")
                 failed = run_each(TESTS, cluster, Member(cluster, kdc))
         finally:
             kdc.stop()

@@ -11,6 +11,8 @@ from devcluster import DevCluster
 def main():
     smb_rs_program.build()
     with DevCluster() as cluster:
+        # The program runs each dialect signed, and then encrypted.
+        cluster.set_encryption("marked-shares")
         smb_rs_program.run(cluster, "both", cluster.address(1), cluster.address(2))
     print("smb-rs: all passed")
 

@@ -177,12 +177,6 @@ def rights_to_a_share(cluster):
 def encryption_for_all(cluster):
     """The cluster demands encryption: clients that can go on, those of dialects that cannot are
     refused."""
-    def demand(rule):
-        subprocess.run(
-            [binary(), "cluster", "set", "--encryption", rule, "--node-dir", cluster.node_dir(1)],
-            check=True, capture_output=True, text=True, timeout=60,
-        )
-
     call = ["smbclient", f"//{cluster.address(2)}/{cluster.share}", "-p", str(cluster.port),
             "-U", f"{cluster.user}%{cluster.password}", "-m", "SMB3_11", "-d", "1", "-c", "ls"]
     # «client smb encrypt=off» still offers ciphers, and encrypts when it is told to.
@@ -193,9 +187,9 @@ def encryption_for_all(cluster):
         return done.returncode != 0 or "NT_STATUS" in done.stdout + done.stderr
 
     for rule, command, refused in (
-        ("required", call, False), ("required", without, True), ("per-share", without, False),
+        ("required", call, False), ("required", without, True), ("desired", without, False),
     ):
-        demand(rule)
+        cluster.set_encryption(rule)
         if fails(command) != refused:
             raise AssertionError(f"encryption {rule}: {command} must {'fail' if refused else 'work'}")
 
@@ -205,6 +199,7 @@ def main():
     parser.add_argument("--mib", type=int, default=1024, help="size of the file that goes both ways")
     options = parser.parse_args()
     with DevCluster() as cluster:
+        cluster.set_encryption("marked-shares")
         payload = cluster.dir / "payload"
         with open(payload, "wb") as target:
             target.writelines(os.urandom(1 << 20) for _ in range(options.mib))
@@ -215,6 +210,7 @@ def main():
         few = cluster.dir / "few"
         few.write_bytes(os.urandom(3 << 20))
         dialects(cluster, few)
+        cluster.set_encryption("desired")
         wrong_credentials(cluster)
         who_is_who(cluster)
         rights_to_a_share(cluster)

@@ -60,6 +60,8 @@ FILTERING = ["--option=torture:use_iptables=yes", f"--option=torture:iptables_co
 # These cut connections: by one chain of rules, so one after the other, and not without it.
 CUTS = re.compile(r"smb2\.(multichannel\.(leases|oplocks)|replay\.dhv2-pending3|oplock\.batch22b)")
 NODE_ENDED = "a node ended meanwhile"
+# These judge signatures, or choose by themselves which sessions encrypt.
+SIGNED_SUITES = {"session", "multichannel", "credits", "replay"}
 # Quick, and about what clients do all day.
 SHORT = ["connect", "create", "sharemode", "deny", "rename", "read"]
 
@@ -302,9 +304,13 @@ def main():
         if realm:
             runner.holdfast("domain", "keytab", str(realm.keytab()), "--map-names")
             runner.where = kerberos.SERVER, cluster.port
-        with concurrent.futures.ThreadPoolExecutor(arguments.jobs) as pool:
-            running = [pool.submit(runner.run, at, test, tests[test]) for at, test in enumerate(wanted)]
-            results = [test.result() for test in running]
+        results = []
+        for rule, signs in (("desired", False), ("marked-shares", True)):
+            cluster.set_encryption(rule)
+            numbered = [(at, test) for at, test in enumerate(wanted) if (suite(test) in SIGNED_SUITES) == signs]
+            with concurrent.futures.ThreadPoolExecutor(arguments.jobs) as pool:
+                running = [pool.submit(runner.run, at, test, tests[test]) for at, test in numbered]
+                results += [test.result() for test in running]
     wrong = report(results, expected)
     print(f"{len(results)} tests, {len(wrong)} not as expected")
     return 1 if wrong else 0

@@ -51,6 +51,7 @@ impl ClusterCommand {
             | RecordFencing { .. }
             | ClearSuspicion { .. }
             | FenceNode { .. } => FIRST,
+            RenameShare { .. } | SetEncryption { marked_shares_only: true, .. } => RELEASE_0_6,
             ReportVolumes { .. } => RELEASE_0_3,
             PutShare { settings, .. } | ImportShare { settings, .. }
                 if settings.policy.home_limit.is_some() =>

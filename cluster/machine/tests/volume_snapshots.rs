@@ -174,6 +174,24 @@ fn a_set_keeps_its_committed_snapshot_until_its_share_is_removed() {
 }
 
 #[test]
+fn a_shadow_copy_follows_its_renamed_share_and_keeps_its_own_name() {
+    let rename = |name: &str, new_name: &str| {
+        Command::Cluster(ClusterCommand::RenameShare {
+            name: name.into(),
+            new_name: new_name.into(),
+        })
+    };
+    let mut replica = replica_with_set();
+    replica.take(1, SnapshotOrigin::ShadowCopy { set: SET });
+    assert_eq!(replica.set_step(Commit { snapshots: vec![at(1)] }), Done);
+    assert_eq!(replica.apply(rename("data", "plans")), Done);
+    assert_eq!(replica.set_step(Expose), Done);
+    let exposed = ShadowCopy::exposed_name("plans", COPY);
+    assert_eq!(replica.apply(rename(&exposed, "other")), Refused(InvalidParameter));
+    assert_eq!(TestReplica::at_version(RELEASE_0_5).apply(rename("a", "b")), Refused(OldVersion));
+}
+
+#[test]
 fn a_set_belongs_to_the_address_and_to_the_guid_of_its_client() {
     for (address, guid, expected) in [("a", 2, Done), ("b", 1, Done), ("b", 2, Refused(InUse))] {
         let mut replica = TestReplica::at_version(NEWEST);

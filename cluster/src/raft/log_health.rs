@@ -143,6 +143,7 @@ mod tests {
             health.has_space_for_command(&Command::Cluster(ClusterCommand::SetEncryption {
                 required: true,
                 accept_unencrypted: false,
+                marked_shares_only: false,
             })),
             restores,
             ends,

@@ -189,7 +189,8 @@ impl LogonAttempt<'_> {
             }
         };
         let mut negotiated = NegotiatedParameters::from(&response);
-        if self.offer.ciphers.is_empty() {
+        // Before 3.1.1, the capabilities of a Mac offer a cipher by themselves.
+        if self.offer.ciphers.is_empty() && !self.offer.has_mac_capabilities {
             negotiated.cipher = None;
         }
         let is_cluster_node = negotiated.dialect == Dialect::SMB_3_1_1

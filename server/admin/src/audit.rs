@@ -84,6 +84,7 @@ fn event_and_detail(command: &ClusterCommand) -> (&'static str, String) {
         ClusterCommand::SetDomain { settings: None } => ("leave domain", String::new()),
         ClusterCommand::UpdateMachineAccount { .. } => ("request machine password", String::new()),
         ClusterCommand::RemoveShare { name } => ("remove share", name.clone()),
+        ClusterCommand::RenameShare { name, .. } => ("rename share", name.clone()),
         ClusterCommand::ChangeShareAccess { share, .. } => {
             ("change access to share", share.clone())
         }

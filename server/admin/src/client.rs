@@ -246,14 +246,28 @@ impl AdminClient {
         Ok(self.stub.why(request).await?.into_inner())
     }
 
-    /// Sets whether all new sessions must be encrypted or only those on encrypted shares, and
-    /// whether clients that cannot encrypt are still accepted.
-    pub async fn set_encryption(
+    /// What removing a share would do, as sentences.
+    pub async fn preview_share_removal(&mut self, name: &str) -> AdminResult<Vec<String>> {
+        let request = pb::RemoveShareRequest { name: name.to_owned() };
+        match self.stub.preview_share_removal(request).await {
+            // A node of release 0.5.0 still removes shares.
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(vec!["Its entries and settings are dropped. This node's program is too old to list them.".to_owned()])
+            }
+            reply => Ok(reply?.into_inner().consequences),
+        }
+    }
+
+    /// Returns the consequences, as sentences.
+    pub async fn rename_share(
         &mut self,
-        required: bool,
-        accept_unencrypted: bool,
-    ) -> AdminResult<()> {
-        let rule = pb::SetEncryptionRequest { required, accept_unencrypted };
+        request: pb::RenameShareRequest,
+    ) -> AdminResult<Vec<String>> {
+        Ok(self.stub.rename_share(request).await?.into_inner().consequences)
+    }
+
+    /// Sets which new sessions are encrypted, and whether clients that cannot encrypt are still accepted.
+    pub async fn set_encryption(&mut self, rule: pb::SetEncryptionRequest) -> AdminResult<()> {
         self.stub.set_encryption(rule).await?;
         Ok(())
     }

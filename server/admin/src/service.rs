@@ -2,6 +2,7 @@
 
 mod auditing;
 mod settings_files;
+mod share_names;
 mod share_settings;
 mod shares;
 mod snapshots;
@@ -274,6 +275,20 @@ impl Admin for AdminService {
         self.submit_with(command, |refusal| share_removal_status(refusal, &name)).await
     }
 
+    async fn preview_share_removal(
+        &self,
+        request: Request<pb::RemoveShareRequest>,
+    ) -> Reply<pb::ShareChangePreview> {
+        self.preview_removal(&request.get_ref().name).await
+    }
+
+    async fn rename_share(
+        &self,
+        request: Request<pb::RenameShareRequest>,
+    ) -> Reply<pb::ShareChangePreview> {
+        self.rename(request.into_inner()).await
+    }
+
     async fn list_shares(&self, _: Request<pb::ListSharesRequest>) -> Reply<pb::ShareList> {
         let view = self.read_state().await?;
         let shares = view.state.shares().map(|record| share_to_proto(&record.settings)).collect();
@@ -328,9 +343,11 @@ impl Admin for AdminService {
     }
 
     async fn set_encryption(&self, request: Request<pb::SetEncryptionRequest>) -> Reply<pb::Done> {
-        let pb::SetEncryptionRequest { required, accept_unencrypted } = request.into_inner();
-        self.submit(ClusterCommand::SetEncryption { required, accept_unencrypted }, "the cluster")
-            .await
+        let pb::SetEncryptionRequest { required, accept_unencrypted, marked_shares_only } =
+            request.into_inner();
+        let command =
+            ClusterCommand::SetEncryption { required, accept_unencrypted, marked_shares_only };
+        self.submit(command, "the cluster").await
     }
 
     async fn put_keytab(&self, request: Request<pb::PutKeytabRequest>) -> Reply<pb::Done> {

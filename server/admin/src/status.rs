@@ -170,6 +170,7 @@ fn build_status(
         shares: state.shares().count() as u64,
         fencings: fence_log.records().iter().map(fencing_to_proto).collect(),
         encryption_required: info.is_some_and(|info| info.encrypt_data),
+        encryption: state.encryption_rule().name().to_owned(),
         unencrypted_accepted: !state.rejects_unencrypted(),
         fencing_failures: fence_log
             .failures()

@@ -105,7 +105,7 @@ pub struct BenchArguments {
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     queue_depth: u8,
     /// Sign with AES-CMAC, as Linux and Windows 10 do, even if the server offers AES-GMAC (Holdfast
-    /// does not)
+    /// does not). Sessions that the server encrypts, as Holdfast does by default, are not signed
     #[arg(long, conflicts_with = "encrypt")]
     cmac: bool,
     /// Print a JSON object in the end, for programs

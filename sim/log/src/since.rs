@@ -55,3 +55,5 @@ pub const LAST_SNAPSHOT_DECIDES: u32 = 25;
 pub const COUNTED_DAYS: u32 = 25;
 pub const GUARDED_SHARES: u32 = 25;
 pub const RESTORES: u32 = 25;
+pub const SHARE_RENAMES: u32 = 25;
+pub const ENCRYPTION_BY_DEFAULT: u32 = 25;

@@ -33,6 +33,7 @@ struct LogonCase {
     min_dialect: Option<(&'static str, Dialect)>,
     share_encrypts: bool,
     cluster_encrypts: bool,
+    marked_shares_only: bool,
     accepts_unencrypted: bool,
     /// What the client offers.
     dialect: &'static [Dialect],
@@ -40,8 +41,8 @@ struct LogonCase {
 }
 
 pub async fn check(run: &mut RuleRun) -> RuleResult {
-    for _ in 0..CASES {
-        let case = LogonCase::draw(run);
+    for number in 0..CASES {
+        let case = LogonCase::draw(run, number.is_multiple_of(2));
         run.begin_case(&case);
         for command in case.commands(run) {
             run.administer(command).await?;
@@ -51,6 +52,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     run.administer(Command::Cluster(ClusterCommand::SetEncryption {
         required: false,
         accept_unencrypted: false,
+        marked_shares_only: false,
     }))
     .await?;
     for node in 1..=run.world.plan.nodes {
@@ -74,7 +76,7 @@ async fn check_previous_session(run: &mut RuleRun, node: u64) -> RuleResult {
 }
 
 impl LogonCase {
-    fn draw(run: &mut RuleRun) -> LogonCase {
+    fn draw(run: &mut RuleRun, marked_shares_only: bool) -> LogonCase {
         let networks = [Some(OWN_NETWORK), Some(OTHER_NETWORK)];
         let minimums = [
             ("3.0", Dialect::SMB_3_0),
@@ -89,6 +91,7 @@ impl LogonCase {
             min_dialect: run.vary(None, 35, &minimums.map(Some)),
             share_encrypts: run.percent(20),
             cluster_encrypts: run.percent(20),
+            marked_shares_only,
             accepts_unencrypted: run.percent(30),
             dialect: run.pick(&[&[Dialect::SMB_3_0_2], &[Dialect::SMB_3_1_1]]),
             can_encrypt: run.percent(50),
@@ -122,6 +125,7 @@ impl LogonCase {
             Command::Cluster(ClusterCommand::SetEncryption {
                 required: self.cluster_encrypts,
                 accept_unencrypted: self.accepts_unencrypted,
+                marked_shares_only: self.marked_shares_only,
             }),
         ]
     }
@@ -153,7 +157,7 @@ impl LogonCase {
         expect(
             "the use of encryption",
             client.session.is_encrypted,
-            self.needs_encryption() && self.can_encrypt,
+            (self.needs_encryption() || !self.marked_shares_only) && self.can_encrypt,
         )?;
         check_second_dialect(run, &client).await?;
         check_changed_access(run, &client).await

@@ -87,6 +87,13 @@ pub struct ComparisonArguments {
     /// Also measure a cluster of this older "holdfast" program. It should be a release build too
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
+    /// Leave Holdfast its default, which encrypts all rows. Samba still signs. Without --old, the older
+    /// program's column has this program with signed traffic
+    #[arg(long)]
+    encrypted: bool,
+    /// Keep one read or write of each client in flight in the rows that --only chooses
+    #[arg(long, requires = "only")]
+    one_in_flight: bool,
 }
 
 impl ComparisonArguments {
@@ -111,6 +118,7 @@ impl ComparisonArguments {
         let case = |name: &String| BenchmarkCase {
             is_spread,
             is_continuously_available,
+            options: Vec::from_iter(self.one_in_flight.then_some("--queue-depth=1")),
             ..BenchmarkCase::new(name, name, clients)
         };
         Some(self.only.as_deref().unwrap_or(&defaults).iter().map(case).collect())
@@ -163,15 +171,19 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
     {
         bail!("no row has such a title: docs/measurements.md lists them");
     }
+    let kind = if arguments.moving_volume { ClusterKind::MovingVolume } else { ClusterKind::Plain };
     let old_cluster = match &arguments.old {
         Some(program) if program.is_file() => {
             Some(start_cluster(program.canonicalize()?, ClusterKind::Plain).await?)
         }
         Some(program) => bail!("--old names {}, which is not a file", program.display()),
+        None if arguments.encrypted => Some(start_cluster(program_under_test()?, kind).await?),
         None => None,
     };
-    let kind = if arguments.moving_volume { ClusterKind::MovingVolume } else { ClusterKind::Plain };
     let cluster = start_cluster(program_under_test()?, kind).await?;
+    for signing in old_cluster.iter().chain((!arguments.encrypted).then_some(&cluster)) {
+        choose_signing(signing).await?;
+    }
     let [major, minor] = samba::version()?;
     println!("{}. Samba {major}.{minor}.", MachineInfo::measure(cluster.directory())?);
     if chosen.is_none() {
@@ -280,6 +292,16 @@ async fn start_cluster(program: PathBuf, kind: ClusterKind) -> anyhow::Result<Te
             .await?;
     }
     Ok(cluster)
+}
+
+/// Makes a cluster sign its traffic, as Samba does. Releases before 0.6.0 do so by default, and report no rule.
+async fn choose_signing(cluster: &TestCluster) -> anyhow::Result<()> {
+    let status: serde_json::Value =
+        serde_json::from_str(&cluster.run_admin_command(1, &["status", "--json"]).await?)?;
+    if status.get("encryption").is_some() {
+        cluster.run_admin_command(1, &["cluster", "set", "--encryption", "marked-shares"]).await?;
+    }
+    Ok(())
 }
 
 fn measure_in_turn<'c>(

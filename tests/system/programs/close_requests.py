@@ -18,6 +18,8 @@ FILE_ID_OFFSET = 64 + 8
 
 class CloseRequests:
     def __init__(self, cluster: Cluster) -> None:
+        # The capture must be readable.
+        cluster.administer(cluster.nodes[0], "cluster", "set", "--encryption", "marked-shares")
         self.capture = cluster.directory / "closes.pcap"
         options = ["-i", Network.LAN.bridge, "-Z", "root", "--immediate-mode", "-U", "-s", "256", "-w", self.capture]
         capture = spawn(cluster.exits, ["tcpdump", *options, FILTER], stderr=subprocess.PIPE)

@@ -30,6 +30,7 @@ impl StateTransition<'_> {
             ClusterCommand::IfShareUnchanged { settings, entries, command } => {
                 self.if_share_unchanged(settings, entries, command)
             }
+            ClusterCommand::RenameShare { name, new_name } => self.rename_share(name, new_name),
             ClusterCommand::ChangeSettings { transaction, part, parts, commands, next_rid } => {
                 self.stage_settings(*transaction, *part, commands)?;
                 if part + 1 == *parts { self.commit_settings(*next_rid) } else { Ok(Outcome::Done) }
@@ -68,8 +69,8 @@ impl StateTransition<'_> {
                 self.import_share(settings, entries, *audit, *replace)
             }
             ClusterCommand::ImportGroup { name, sid } => self.import_group(name, sid),
-            ClusterCommand::SetEncryption { required, accept_unencrypted } => {
-                self.set_encryption(*required, *accept_unencrypted)
+            ClusterCommand::SetEncryption { required, accept_unencrypted, marked_shares_only } => {
+                self.set_encryption(*required, *accept_unencrypted, *marked_shares_only)
             }
             ClusterCommand::SetDomain { settings } => self.set_domain(settings.as_ref()),
             ClusterCommand::UpdateMachineAccount { update } => self.update_machine_account(update),

@@ -26,6 +26,7 @@ impl ClusterCommand {
             | ClusterCommand::ImportUsers { .. }
             | ClusterCommand::PutGroup { .. }
             | ClusterCommand::ImportShare { .. }
+            | ClusterCommand::RenameShare { .. }
             | ClusterCommand::ImportGroup { .. }
             | ClusterCommand::ChangeMembers { .. }
             | ClusterCommand::ChangeShareAccess { .. }

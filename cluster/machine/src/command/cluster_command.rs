@@ -83,6 +83,11 @@ pub enum ClusterCommand {
         entries: Vec<ShareEntry>,
         command: Box<ClusterCommand>,
     },
+    /// Gives a share that is not in use another name and another id. It keeps everything else.
+    RenameShare {
+        name: String,
+        new_name: String,
+    },
     /// One part of a transaction on users, groups, shares, addresses and cluster settings. The last part carries out all of its
     /// commands, or none. The first part of another transaction aborts it.
     ChangeSettings {
@@ -195,6 +200,8 @@ pub enum ClusterCommand {
         /// Accepts clients that cannot encrypt although the cluster or a share requires encryption: the contrary of
         /// RejectUnencryptedAccess.
         accept_unencrypted: bool,
+        /// Chooses [`crate::state::EncryptionRule::MarkedShares`], unless `required` is set.
+        marked_shares_only: bool,
     },
 
     // Volumes.

@@ -95,6 +95,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     FenceNode(pb::FenceNode) { incarnation: msg, proof: msg, volumes: many },
     PutShare(pb::PutShare) { settings: msg, replace: bare },
     RemoveShare(pb::RemoveShare) { name: bare },
+    RenameShare(pb::RenameShare) { name: bare, new_name: bare },
     PutUser(pb::PutUser) { settings: msg, replace: bare },
     RemoveUser(pb::RemoveUser) { name: bare },
     ChangeShareAccess(pb::ChangeShareAccess) {
@@ -107,7 +108,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     ChangeMembers(pb::ChangeMembers) { group: bare, added: many, removed: many },
     ImportShare(pb::ImportShare) { settings: msg, entries: many, audit: bare, replace: bare },
     ImportGroup(pb::ImportGroup) { name: bare, sid: msg },
-    SetEncryption(pb::SetEncryption) { required: bare, accept_unencrypted: bare },
+    SetEncryption(pb::SetEncryption) { required: bare, accept_unencrypted: bare, marked_shares_only: bare },
     SetDomain(pb::SetDomain) { settings: opt },
     UpdateMachineAccount(pb::UpdateMachineAccount) { update: msg },
     ChangeSettings(pb::ChangeSettings) {

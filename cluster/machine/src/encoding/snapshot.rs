@@ -32,7 +32,7 @@ record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
     domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many,
-    machine_account: default,
+    machine_account: default, encrypt_marked_shares_only: bare,
     console_tokens: many, staged_settings: opt, privileges: many, snapshots: default,
     counted_days: many
 });

@@ -186,7 +186,7 @@ impl ClusterState {
         }
     }
 
-    /// A delegation on the volume of a share that `command` removes.
+    /// A delegation on the volume of a share that `command` removes or renames.
     fn delegation_under_removed_share(&self, command: &ClusterCommand) -> Option<FileKey> {
         match command {
             ClusterCommand::ChangeSettings { part, parts, commands, .. }
@@ -198,7 +198,7 @@ impl ClusterState {
                     .chain(commands)
                     .find_map(|command| self.delegation_under_removed_share(command))
             }
-            ClusterCommand::RemoveShare { name } => {
+            ClusterCommand::RemoveShare { name } | ClusterCommand::RenameShare { name, .. } => {
                 let volume = self.share_by_name(name)?.settings.volume;
                 self.delegations().map(|(dir, _)| dir).find(|dir| dir.volume == volume)
             }
@@ -213,7 +213,9 @@ impl ClusterState {
             Command::BeginRename { open, .. } => self.file_of_open(open.open)?,
             Command::BeginRestore { step, .. } => step.replace?,
             Command::Cluster(
-                ClusterCommand::RemoveShare { .. } | ClusterCommand::ChangeSettings { .. },
+                ClusterCommand::RemoveShare { .. }
+                | ClusterCommand::RenameShare { .. }
+                | ClusterCommand::ChangeSettings { .. },
             ) => delegation.location.volume_root().dir,
             _ => return None,
         };

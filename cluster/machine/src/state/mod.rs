@@ -85,8 +85,8 @@ pub use replay_cache::ReplayCache;
 pub use session::SessionRecord;
 pub(crate) use settings::StagedSettings;
 pub use settings::{
-    ClusterInfo, FIRST_RID, GroupRecord, PrivilegeGrant, ShareRecord, UnfitVolume, UserRecord,
-    VolumeGuidRecord,
+    ClusterInfo, EncryptionRule, FIRST_RID, GroupRecord, PrivilegeGrant, ShareRecord, UnfitVolume,
+    UserRecord, VolumeGuidRecord,
 };
 pub use shadow_copy::{SequenceTimer, ShadowCopy, ShadowCopySet, ShadowCopyStatus, ShadowShare};
 pub(crate) use submit_history::SubmitHistoryParts;

@@ -39,6 +39,17 @@ impl ClusterState {
         self.cluster.as_ref().map(|cluster| cluster.timers).unwrap_or_default()
     }
 
+    /// The rule for new sessions. The default begins with the version that all nodes have, so that a client is
+    /// treated alike by each of them.
+    pub fn encryption_rule(&self) -> EncryptionRule {
+        match &self.cluster {
+            Some(cluster) if cluster.encrypt_data => EncryptionRule::Required,
+            Some(cluster) if cluster.encrypt_marked_shares_only => EncryptionRule::MarkedShares,
+            _ if self.version() < version::RELEASE_0_6 => EncryptionRule::MarkedShares,
+            _ => EncryptionRule::Desired,
+        }
+    }
+
     /// RejectUnencryptedAccess: clients that cannot encrypt are refused where encryption is required.
     pub fn rejects_unencrypted(&self) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| !cluster.accept_unencrypted)
@@ -113,6 +124,13 @@ impl ClusterState {
     /// A share by id.
     pub fn share(&self, id: ShareId) -> Option<&ShareRecord> {
         self.shares.get(self.indexes.shares.get(&id)?)
+    }
+
+    /// True if an open, an intent or a duty belongs to the share.
+    pub fn is_share_in_use(&self, id: ShareId) -> bool {
+        self.opens().any(|(_, open)| open.share == id)
+            || self.intents().any(|(_, intent)| intent.terms.share == id)
+            || self.duties().any(|record| record.duty.share == id)
     }
 
     /// The GUID that the volume's id file must contain; none if it was never recorded.

@@ -25,6 +25,8 @@ pub struct ClusterInfo {
     pub encrypt_data: bool,
     /// Clients that cannot encrypt are accepted although the cluster or a share requires encryption.
     pub accept_unencrypted: bool,
+    /// An administrator has chosen [`EncryptionRule::MarkedShares`].
+    pub encrypt_marked_shares_only: bool,
     /// Volumes that failed an examination and have not passed one since, by id.
     pub unfit_volumes: Vec<UnfitVolume>,
     /// The active version of the state machine; 0: the first ([`ClusterState::version`]).
@@ -55,6 +57,28 @@ impl ClusterInfo {
     /// How many dates were counted after `day`. None if that was not counted.
     pub fn days_counted_after(&self, day: u32) -> Option<usize> {
         self.counted_days.iter().rev().position(|counted| *counted == day)
+    }
+}
+
+/// Which new sessions are encrypted. A share with `encrypt` requires encryption under each rule.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EncryptionRule {
+    /// All sessions. A client without a cipher is refused.
+    Required,
+    /// The sessions of all clients that have a cipher. The default.
+    Desired,
+    /// No session as a whole.
+    MarkedShares,
+}
+
+impl EncryptionRule {
+    /// The value of `holdfast cluster set --encryption`.
+    pub fn name(self) -> &'static str {
+        match self {
+            EncryptionRule::Required => "required",
+            EncryptionRule::Desired => "desired",
+            EncryptionRule::MarkedShares => "marked-shares",
+        }
     }
 }
 

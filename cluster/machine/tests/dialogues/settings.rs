@@ -42,6 +42,7 @@ pub fn command(words: &CommandLine) -> Option<Command> {
         "encryption" => Command::Cluster(ClusterCommand::SetEncryption {
             required: words.has("required"),
             accept_unencrypted: words.has("lenient"),
+            marked_shares_only: false,
         }),
         "judge" => Command::Cluster(ClusterCommand::JudgeVolume {
             volume: VolumeId(words.numbered('v')),

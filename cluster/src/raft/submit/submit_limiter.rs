@@ -80,6 +80,7 @@ mod tests {
         let begins = Command::Cluster(ClusterCommand::SetEncryption {
             required: true,
             accept_unencrypted: false,
+            marked_shares_only: false,
         });
         let ends = Command::EndSession { session: SessionId(1), reason: SessionEndReason::LogOff };
         let incarnation = NodeIncarnation { node: NodeId(1), number: Incarnation(2) };

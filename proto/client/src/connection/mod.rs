@@ -92,6 +92,10 @@ struct ConnectionState {
     protection: MessageProtection,
     /// The protection of the session that this connection is about to join as a further channel.
     binding: Option<MessageProtection>,
+    /// The key with which further channels of this connection's session sign their binding.
+    signing_key: Option<Arc<SigningKey>>,
+    /// The encryption of the session that this connection is bound to. All channels share it.
+    shared_encryption: Option<MessageProtection>,
     /// Header fields for acknowledgements of lease breaks.
     acknowledgment_envelope: Envelope,
 }
@@ -138,11 +142,16 @@ impl ClientConnection {
         ClientConnection(inner)
     }
 
-    /// Prepares a logon that binds this connection to the session of `first`, which must be signed and not encrypted
-    /// ([MS-SMB2] 3.2.4.2.3).
+    /// Prepares a logon that binds this connection to the session that `first` has set up ([MS-SMB2] 3.2.4.2.3).
     pub fn prepare_binding(&self, first: &ClientConnection) {
-        let protection = first.0.state.lock().protection.clone();
-        self.0.state.lock().binding = Some(protection);
+        let (key, protection) = {
+            let first = first.0.state.lock();
+            (first.signing_key.clone(), first.protection.clone())
+        };
+        let mut state = self.0.state.lock();
+        state.binding = key.map(MessageProtection::Signed);
+        state.shared_encryption =
+            matches!(protection, MessageProtection::Encrypted(..)).then_some(protection);
     }
 
     /// Prepares the logon of a Mac that reconnects. Its offer must be [`ClientOffer::of_reconnecting_mac`](crate::ClientOffer).
@@ -232,14 +241,18 @@ impl SmbConnection for ClientConnection {
 
     fn enable_signing(&self, key: SigningKey, acknowledgment_envelope: Envelope) {
         let mut state = self.0.state.lock();
-        state.protection = MessageProtection::Signed(Arc::new(key));
+        let key = Arc::new(key);
+        state.signing_key = Some(key.clone());
+        state.protection =
+            state.shared_encryption.clone().unwrap_or(MessageProtection::Signed(key));
         state.binding = None;
         state.acknowledgment_envelope = acknowledgment_envelope;
     }
 
     fn enable_encryption(&self, session: SessionId, keys: &CipherKeys) {
-        let encryption = Arc::new(SessionEncryption::new(keys));
-        self.0.state.lock().protection = MessageProtection::Encrypted(session, encryption);
+        let own = MessageProtection::Encrypted(session, Arc::new(SessionEncryption::new(keys)));
+        let mut state = self.0.state.lock();
+        state.protection = state.shared_encryption.clone().unwrap_or(own);
     }
 
     fn set_acknowledgment_tree(&self, tree: u32) {
@@ -268,6 +281,8 @@ impl SharedConnection {
             mac_reconnect: None,
             pending: BTreeMap::new(),
             binding: None,
+            signing_key: None,
+            shared_encryption: None,
             protection: MessageProtection::None,
             acknowledgment_envelope: Envelope::default(),
         };

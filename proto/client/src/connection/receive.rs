@@ -22,7 +22,11 @@ impl SharedConnection {
     pub(super) fn process_frame(&self, mut frame: Bytes, is_verified: bool) {
         let is_encrypted = FrameKind::of(&frame) == FrameKind::Encrypted;
         if is_encrypted {
-            let protection = self.state.lock().protection.clone();
+            let protection = {
+                let state = self.state.lock();
+                // A break can arrive before the logon of a further channel has returned.
+                state.shared_encryption.as_ref().unwrap_or(&state.protection).clone()
+            };
             let Some(decrypted) = protection.decrypt(&frame) else {
                 self.report_violation("a frame that is encrypted with another key".to_owned());
                 return self.close();

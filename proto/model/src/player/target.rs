@@ -86,10 +86,9 @@ pub(super) struct LoggedOnConnection {
 }
 
 impl LoggedOnConnection {
-    /// True if another connection can be bound to the session. The client cannot share the keys of an encrypted one.
+    /// True if another connection can be bound to the session.
     pub fn allows_binding(&self) -> bool {
         self.logged_on.server.capabilities.contains(GlobalCapabilities::MULTI_CHANNEL)
-            && !self.logged_on.is_encrypted
     }
 
     pub fn envelope(&self) -> Envelope {

@@ -158,6 +158,9 @@ impl AdminAction {
                 on_share(name).change(settings::describe_share_change(&state, name, command))
             }
             ClusterCommand::RemoveShare { name } => on_share(name),
+            ClusterCommand::RenameShare { name, new_name } => {
+                on_share(name).change(format!("name = {new_name:?}"))
+            }
             ClusterCommand::ChangeShareAccess { share, entries, removed, allow_everyone } => {
                 let names = PrincipalResolver::new(&state, node).ok();
                 let name_of = |sid: &Sid| names.as_ref().and_then(|names| names.resolve_sid(sid));
@@ -167,9 +170,20 @@ impl AdminAction {
                 on_share(share.as_deref().unwrap_or_default())
                     .change(format!("events = [{}]", comma_separated(names_from_mask(*kinds))))
             }
-            ClusterCommand::SetEncryption { required, accept_unencrypted } => action.change(
-                format!("required = {required}; accept_unencrypted = {accept_unencrypted}"),
-            ),
+            other => action.with_cluster_change(&state, other),
+        }
+    }
+
+    /// Describes a command that concerns no account and no share.
+    fn with_cluster_change(self, state: &ClusterState, command: &ClusterCommand) -> AdminAction {
+        let action = self;
+        match command {
+            ClusterCommand::SetEncryption { required, accept_unencrypted, marked_shares_only } => {
+                action.change(format!(
+                    "required = {required}; accept_unencrypted = {accept_unencrypted}; \
+                     marked_shares_only = {marked_shares_only}"
+                ))
+            }
             ClusterCommand::SetDomain { settings: Some(settings) } => {
                 action.change(describe_domain_change(state.domain(), settings))
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_cluster::command::ClusterCommand;
-use holdfast_cluster::state::ClusterState;
+use holdfast_cluster::state::{ClusterState, ShareRecord};
 use serde::Serialize;
 
 use super::dry_run::DryRun;
@@ -27,6 +27,19 @@ pub fn describe_share_change(state: &ClusterState, name: &str, command: &Cluster
     let changed = changed.map(|(key, value)| format!("{key} = {value}"));
     let removed = before.keys().filter(|key| !after.contains_key(*key));
     changed.chain(removed.map(|key| format!("no {key}"))).collect::<Vec<_>>().join("; ")
+}
+
+/// The settings of a share that a new share would not have, such as `read_only = true`. Leaves out its place and its entries.
+pub fn describe_own_settings(share: &ShareRecord) -> Vec<String> {
+    let table = |section: Option<ShareSection>| {
+        section.and_then(|section| toml::Table::try_from(section).ok()).unwrap_or_default()
+    };
+    let defaults = table(ShareSection::with_defaults(&share.settings.name));
+    let mut own = table(Some(ShareSection::from_record(share)));
+    own.retain(|key, value| {
+        !matches!(key, "volume" | "path" | "access") && defaults.get(key) != Some(value)
+    });
+    own.iter().map(|(key, value)| format!("{key} = {value}")).collect()
 }
 
 /// A line for each key that differs between two sections. Secrets are named, but not shown.

@@ -84,6 +84,9 @@ pub(super) struct ClusterSection {
     entry: u64,
     #[serde(default)]
     pub encryption_required: bool,
+    /// Absent in files of release 0.5.0, which therefore get the default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub encrypt_marked_shares_only: bool,
     #[serde(default)]
     pub accept_unencrypted: bool,
     /// Kinds of events in the audit log.
@@ -182,6 +185,7 @@ impl SettingsFile {
                 id: cluster.cluster_id.to_string(),
                 entry,
                 encryption_required: cluster.encrypt_data,
+                encrypt_marked_shares_only: cluster.encrypt_marked_shares_only,
                 accept_unencrypted: cluster.accept_unencrypted,
                 audit: audit::names_from_mask(cluster.audit),
             }),
@@ -536,7 +540,8 @@ mod tests {
             (
                 "snapshot.proto",
                 "ClusterInfo",
-                "cluster_id name encrypt_data accept_unencrypted audit domain privileges snapshots",
+                "cluster_id name encrypt_data encrypt_marked_shares_only accept_unencrypted audit domain \
+                 privileges snapshots",
                 "server_guid timers unfit_volumes version volume_marks access_changed coherence_records \
                  exempt_volumes console_tokens staged_settings machine_account counted_days",
             ),

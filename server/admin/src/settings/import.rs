@@ -117,7 +117,12 @@ mod tests {
         let settings = ShareSettings { name: "plans".to_owned(), ..ShareSettings::default() };
         cluster.apply(ClusterCommand::PutShare { settings, replace: false }.into());
         cluster.apply(
-            ClusterCommand::SetEncryption { required: true, accept_unencrypted: true }.into(),
+            ClusterCommand::SetEncryption {
+                required: true,
+                accept_unencrypted: true,
+                marked_shares_only: false,
+            }
+            .into(),
         );
         let name = "staff".to_owned();
         let jane = vec!["jane".to_owned()];

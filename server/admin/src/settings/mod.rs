@@ -13,7 +13,7 @@ mod problems;
 mod share_section;
 pub(super) mod transaction;
 
-pub(super) use changes::describe_share_change;
+pub(super) use changes::{describe_own_settings, describe_share_change};
 pub(super) use file::{SettingsFile, ntlm_rule_name};
 pub(super) use import::{execute, submit};
 pub(super) use plan::{PlanMode, SettingsPlan};

@@ -1,6 +1,7 @@
 //! `holdfast cluster`: creates a cluster and changes its settings.
 
 mod certificates;
+mod encryption;
 pub mod next_steps;
 mod recover;
 pub mod settings;
@@ -10,7 +11,7 @@ pub mod token;
 use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
-use clap::{Subcommand, ValueEnum};
+use clap::Subcommand;
 use holdfast_cluster::clock::HostClock;
 use holdfast_host::certificates::{CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS};
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
@@ -86,12 +87,11 @@ pub enum ClusterCommand {
     #[command(long_about = "Change a setting of the whole cluster.\n\n\
             The change applies to new sessions on every node. Open sessions continue as they are.")]
     Set {
-        /// Sessions that must be encrypted: all of them (required), or those that use a share with
-        /// --encrypt (per-share)
+        /// Which sessions are encrypted. Shares with --encrypt always require it
         #[arg(long, value_enum)]
-        encryption: EncryptionRule,
-        /// Also accept clients that cannot encrypt (SMB 2.x). Their data crosses the network
-        /// unprotected
+        encryption: encryption::EncryptionChoice,
+        /// Accept clients that cannot encrypt (SMB 2.x) even where encryption is required. Their
+        /// data can be read in the network
         #[arg(long)]
         accept_unencrypted: bool,
         #[command(flatten)]
@@ -138,13 +138,6 @@ pub enum ClusterCommand {
     },
 }
 
-/// Which sessions have to be encrypted.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum EncryptionRule {
-    Required,
-    PerShare,
-}
-
 pub fn run(command: ClusterCommand) -> CommandResult {
     match command {
         ClusterCommand::Init { config, cluster_id, name, authority, join, token } => {
@@ -158,15 +151,9 @@ pub fn run(command: ClusterCommand) -> CommandResult {
         ClusterCommand::AdoptVolume { volume, yes, node } => {
             block_on(adopt_volume(volume, yes, node))
         }
-        ClusterCommand::Set { encryption, accept_unencrypted, node } => block_on(async {
-            let required = encryption == EncryptionRule::Required;
-            node.connect().await?.set_encryption(required, accept_unencrypted).await?;
-            print_success(format_args!(
-                "New sessions must {}{}.",
-                if required { "be encrypted" } else { "encrypt where their shares ask for it" },
-                if accept_unencrypted { ", if their clients can" } else { "" }
-            ))
-        }),
+        ClusterCommand::Set { encryption, accept_unencrypted, node } => {
+            block_on(encryption::set(encryption, accept_unencrypted, node))
+        }
     }
 }
 

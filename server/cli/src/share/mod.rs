@@ -8,6 +8,7 @@ mod list;
 mod new_directory;
 pub(crate) mod overlap;
 mod policy_options;
+mod rename;
 mod snapshot_options;
 
 use std::path::Path;
@@ -53,7 +54,7 @@ pub enum ShareCommand {
         the recycle bin apply at once. To make all \
         clients reconnect, drain and resume the nodes one after the other (`holdfast node drain`, `holdfast node \
         resume`).\n\n\
-        The name, volume and path of a share cannot be changed. Add another share instead.",
+        `holdfast share rename` changes the name. The volume and path of a share cannot be changed.",
         after_help = "Examples:\n  \
         holdfast share set projects --encrypt --config node1.toml\n  \
         holdfast share set projects --read-only no --comment \"Plans and bids\" --config node1.toml"
@@ -83,11 +84,17 @@ pub enum ShareCommand {
     /// Print a service file for Avahi, which announces the cluster to Macs and Linux desktops
     #[command(long_about = announce::LONG_ABOUT)]
     Announce(AnnounceArguments),
-    /// Remove a share. Its files stay
+    /// Rename a share. It keeps its files, entries and settings
+    #[command(alias = "mv", long_about = rename::LONG_ABOUT)]
+    Rename(rename::RenameShareArguments),
+    /// Remove a share with its entries and settings. Its files stay
     #[command(aliases = ["delete", "rm"])]
     Remove {
         /// Name of the share
         name: String,
+        /// Only say what would be dropped
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         node: NodeSelector,
     },
@@ -274,7 +281,8 @@ pub fn run(command: ShareCommand) -> CommandResult {
             ShareCommand::Revoke(arguments) => access::revoke(arguments).await,
             ShareCommand::Access(arguments) => access::show(arguments).await,
             ShareCommand::Announce(arguments) => announce::run(arguments).await,
-            ShareCommand::Remove { name, node } => remove(&name, &node).await,
+            ShareCommand::Rename(arguments) => rename::run(arguments).await,
+            ShareCommand::Remove { name, dry_run, node } => remove(&name, dry_run, &node).await,
         }
     })
 }
@@ -398,8 +406,15 @@ async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
     }
 }
 
-async fn remove(name: &str, node: &NodeSelector) -> CommandResult {
+async fn remove(name: &str, is_dry_run: bool, node: &NodeSelector) -> CommandResult {
     let mut client = node.connect().await?;
+    let consequences = client.preview_share_removal(name).await?;
+    if is_dry_run {
+        return rename::print_consequences(
+            &format!("Share \"{name}\" would be removed."),
+            &consequences,
+        );
+    }
     let limited =
         find_share(&mut client, name).await.ok().filter(|it| quota::limit_of(it).is_some());
     let without_limit = limited.map(|share| pb::Share { policy: None, ..share });
@@ -411,7 +426,7 @@ async fn remove(name: &str, node: &NodeSelector) -> CommandResult {
     if let Some(share) = &without_limit {
         quota::update_project(&mut client, node, share).await?;
     }
-    print_success(format_args!("Share \"{name}\" is removed."))
+    rename::print_consequences(&format!("Share \"{name}\" is removed."), &consequences)
 }
 
 async fn set(arguments: SetShareArguments) -> CommandResult {

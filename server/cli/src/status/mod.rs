@@ -100,6 +100,9 @@ fn format_status(status: &pb::StatusReply, verbosity: Verbosity) -> String {
     if status.encryption_required {
         text += "sessions must be encrypted\n";
     }
+    if status.encryption == "marked-shares" {
+        text += "only shares with --encrypt are encrypted\n";
+    }
     if status.unencrypted_accepted {
         text += "clients that cannot encrypt are accepted nevertheless\n";
     }
@@ -399,6 +402,7 @@ fn status_json(status: &pb::StatusReply) -> Value {
         "sessions": status.sessions,
         "shares": status.shares,
         "users": status.users,
+        "encryption": json::nonempty(&status.encryption),
         "encryption_required": status.encryption_required,
         "unencrypted_accepted": status.unencrypted_accepted,
         "addresses": json::array(&status.addresses, address::address_json),

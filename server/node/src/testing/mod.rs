@@ -80,6 +80,12 @@ pub fn node_with(
     volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
 ) -> (Arc<Node>, Arc<SingleNodeCluster>) {
     let cluster = Arc::new(SingleNodeCluster::new());
+    // Tests read and damage frames, and choose for each request whether it is encrypted.
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: false,
+        accept_unencrypted: false,
+        marked_shares_only: true,
+    }));
     let settings = UserSettings {
         name: USER.to_owned(),
         nt_hash: *NtHash::of_password(PASSWORD).expose(),

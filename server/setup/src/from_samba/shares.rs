@@ -69,17 +69,12 @@ impl ShareConverter<'_> {
             self.set("comment", self.value("comment"));
         }
         let encryption = key_of(self.value("server smb encrypt"));
-        if encryption == "desired" {
-            self.report(
-                "server smb encrypt",
-                ParameterStatus::unsupported("encryption becomes required"),
-            );
-        }
         let global_encryption = key_of(
             self.config.value(&self.config.global, "server smb encrypt").unwrap_or_default(),
         );
+        // The value "desired" is the default of a cluster.
         let encrypts = |value: &str| {
-            matches!(value, "desired" | "required" | "mandatory" | "force" | "forced" | "enforced")
+            matches!(value, "required" | "mandatory" | "force" | "forced" | "enforced")
         };
         for (key, value, differs_from_default) in [
             ("encrypt", true, encrypts(&encryption) || encrypts(&global_encryption)),

@@ -112,6 +112,7 @@ async fn an_oplock_break_is_encrypted_where_encryption_is_required() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: true,
         accept_unencrypted: false,
+        marked_shares_only: false,
     }));
     assert!(protected("data", "c").await, "the session demands it");
 }

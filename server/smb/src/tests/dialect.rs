@@ -65,6 +65,7 @@ async fn older_dialects_get_no_new_share_flags() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: false,
         accept_unencrypted: true,
+        marked_shares_only: false,
     }));
     for dialect in ALL {
         let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
@@ -162,6 +163,30 @@ async fn the_old_protocols_negotiate_may_end_with_2_0_2() {
     assert!(client.receive().await.is_none());
 }
 
+#[tokio::test]
+async fn by_default_each_dialect_with_a_cipher_encrypts_and_the_others_get_ordinary_shares() {
+    let (node, cluster) = node();
+    let mut early = WireClient::on_share(&node, "data").await;
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: false,
+        accept_unencrypted: false,
+        marked_shares_only: false,
+    }));
+    assert_eq!(early.call(TreeDisconnectRequest).await.0.status, NtStatus::SUCCESS);
+    early.disconnect().await;
+    for dialect in ALL {
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
+        let has_cipher = dialect >= Dialect::SMB_3_0;
+        let status =
+            |is_allowed| if is_allowed { NtStatus::SUCCESS } else { NtStatus::ACCESS_DENIED };
+        assert_eq!(client.tree_connect("data").await, status(!has_cipher), "{dialect}");
+        client.encrypt = has_cipher;
+        assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS, "{dialect}");
+        assert_eq!(client.tree_connect("vault").await, status(has_cipher), "{dialect}");
+        client.disconnect().await;
+    }
+}
+
 /// [MS-SMB2] 3.3.5.5: where encryption is demanded, dialects without it are refused.
 #[tokio::test]
 async fn old_dialects_are_refused_where_encryption_is_required() {
@@ -172,6 +197,7 @@ async fn old_dialects_are_refused_where_encryption_is_required() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: true,
         accept_unencrypted: false,
+        marked_shares_only: false,
     }));
     for dialect in ALL {
         let mut client = WireClient::negotiated(&node, dialect).await;
@@ -198,6 +224,7 @@ async fn clients_that_cannot_encrypt_can_be_accepted() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: true,
         accept_unencrypted: true,
+        marked_shares_only: false,
     }));
     for dialect in ALL {
         let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;

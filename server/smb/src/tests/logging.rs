@@ -68,6 +68,7 @@ async fn unencrypted_requests_are_logged_with_the_reason() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: true,
         accept_unencrypted: false,
+        marked_shares_only: false,
     }));
     let mut client = WireClient::logged_on(&node).await;
     assert_eq!(client.call(TreeDisconnectRequest).await.0.status, NtStatus::ACCESS_DENIED);

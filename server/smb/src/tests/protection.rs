@@ -35,6 +35,7 @@ async fn a_cluster_that_demands_encryption_gets_it_from_every_session() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: true,
         accept_unencrypted: false,
+        marked_shares_only: false,
     }));
     let mut client = WireClient::logged_on(&node).await;
     assert!(client.session_flags.contains(SessionFlags::ENCRYPT_DATA));
@@ -145,6 +146,7 @@ async fn an_echo_of_a_session_is_protected_as_its_other_requests_are() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: true,
         accept_unencrypted: false,
+        marked_shares_only: false,
     }));
     let mut client = WireClient::logged_on(&node).await;
     assert_eq!(client.call(EchoRequest).await.0.status, NtStatus::ACCESS_DENIED);

@@ -37,6 +37,10 @@ pub fn change_address(source: &mut CommandSource<'_>) -> Option<Command> {
 /// Most of these commands have one setting that needs a newer version than the first.
 pub fn administer(source: &mut CommandSource<'_>) -> Option<Command> {
     let command = match source.random.u8(..20) {
+        0 if source.may_use(since::SHARE_RENAMES) => {
+            let [name, new_name] = [(); 2].map(|()| source.random.u8(2..4).to_string());
+            return Some(ClusterCommand::RenameShare { name, new_name }.into());
+        }
         0..6 => ClusterCommand::PutShare { settings: share_settings(source)?, replace: true },
         6 => ClusterCommand::ImportShare {
             settings: share_settings(source)?,

@@ -203,7 +203,11 @@ fn change_machine_account(source: &mut CommandSource<'_>) -> Option<Command> {
 
 fn change_policy(source: &mut CommandSource<'_>) -> Option<Command> {
     Some(Command::Cluster(match source.percent(50) {
-        true => ClusterCommand::SetEncryption { required: true, accept_unencrypted: true },
+        true => ClusterCommand::SetEncryption {
+            required: true,
+            accept_unencrypted: true,
+            marked_shares_only: false,
+        },
         false => ClusterCommand::JudgeVolume {
             volume: source.volume(),
             unfit: source.percent(50).then(|| "stale names".to_owned()),

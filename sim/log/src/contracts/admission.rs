@@ -108,6 +108,7 @@ fn may_precede_join(command: &Command) -> bool {
                     | PutShare { .. }
                     | ImportShare { .. }
                     | RemoveShare { .. }
+                    | RenameShare { .. }
                     | PutUser { .. }
                     | SetDomain { .. }
                     | SetSnapshotSchedule { .. }

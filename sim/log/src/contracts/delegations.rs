@@ -75,6 +75,16 @@ fn is_tree_used_by_others(state: &ClusterState, node: NodeIncarnation, file: Fil
     is_used_by_others(state, node, file, |location| lies_beneath(location, file))
 }
 
+/// True if the command removes or renames a share on a volume with delegations.
+fn ends_share_id(state: &ClusterState, command: &ClusterCommand) -> bool {
+    let (ClusterCommand::RemoveShare { name } | ClusterCommand::RenameShare { name, .. }) = command
+    else {
+        return false;
+    };
+    let volume = state.share_by_name(name).map(|share| share.settings.volume);
+    state.delegations().any(|(dir, _)| Some(dir.volume) == volume)
+}
+
 /// True if the command could overlook the delegated state of a node.
 pub fn needs_recall(step: &LogTransition<'_>) -> bool {
     let state = step.before;
@@ -100,11 +110,6 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
         state
             .delegations()
             .filter(move |(dir, delegation)| *dir == top || lies_beneath(&delegation.location, top))
-    };
-    let removes_share = |command: &ClusterCommand| {
-        let ClusterCommand::RemoveShare { name } = command else { return false };
-        let volume = state.share_by_name(name).map(|share| share.settings.volume);
-        state.delegations().any(|(dir, _)| Some(dir.volume) == volume)
     };
     match step.command() {
         Command::OpenFile { location, file, .. } => is_hidden(location, Some(*file)),
@@ -141,9 +146,9 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
             within(dir).take(considered).any(|(_, delegation)| excludes_submit(delegation))
         }),
         Command::Cluster(ClusterCommand::ChangeSettings { part, parts, commands, .. }) => {
-            part + 1 == *parts && commands.iter().any(removes_share)
+            part + 1 == *parts && commands.iter().any(|command| ends_share_id(state, command))
         }
-        Command::Cluster(command) => removes_share(command),
+        Command::Cluster(command) => ends_share_id(state, command),
         _ => false,
     }
 }

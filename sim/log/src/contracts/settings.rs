@@ -1,6 +1,6 @@
 //! The identity and version of the cluster, and the settings that depend on its nodes and opens.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_cluster::outcome::CommandRefusal::{
     Exists, InUse, InvalidParameter, NotFound, OldVersion,
@@ -31,13 +31,19 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
         ClusterCommand::ActivateVersion { version } => {
             obstacles.add_if(oldest_program(state) < *version, OldVersion)
         }
-        ClusterCommand::RemoveShare { name } => {
+        ClusterCommand::RemoveShare { name } | ClusterCommand::RenameShare { name, .. } => {
             let id = state.share_by_name(name).map(|share| share.id);
             let mut used = (state.opens().map(|(_, open)| open.share))
                 .chain(state.intents().map(|(_, intent)| intent.terms.share))
                 .chain(state.duties().map(|record| record.duty.share));
             obstacles.add_if(id.is_none(), NotFound);
             obstacles.add_if(used.any(|share| Some(share) == id), InUse);
+            if let ClusterCommand::RenameShare { new_name, .. } = command {
+                obstacles.add_if(
+                    state.share_by_name(new_name).is_some_and(|other| Some(other.id) != id),
+                    Exists,
+                );
+            }
         }
         ClusterCommand::RecordCoherence { volume, result: Some(result) } => {
             let pair = [step.submitter().node, result.partner];
@@ -67,6 +73,11 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
     {
         check_activation(before, after, *version)?;
     }
+    if let Some(Command::Cluster(ClusterCommand::RenameShare { name, new_name })) =
+        step.successful_command()
+    {
+        check_rename(before, after, name, new_name)?;
+    }
     for volume in VOLUMES {
         for node in NODES {
             ensure!(has_passed(after, volume, node) == expected_record(step, volume, node));
@@ -74,6 +85,26 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
             ensure!(after.may_serve_volume(volume, node) == may_serve(after, volume, node));
         }
     }
+    Ok(())
+}
+
+/// The share keeps everything but its name and its id, by which clients of the old name would open files.
+fn check_rename(
+    before: &ClusterState,
+    after: &ClusterState,
+    name: &str,
+    new_name: &str,
+) -> Result<()> {
+    let mut expected = before.share_by_name(name).context("no share had the name")?.clone();
+    let renamed = after.share_by_name(new_name).context("no share has the new name")?;
+    ensure!(after.share(expected.id).is_none() && before.share(renamed.id).is_none());
+    ensure!(
+        after.share(renamed.id) == Some(renamed)
+            && after.shares().count() == before.shares().count()
+    );
+    expected.id = renamed.id;
+    new_name.clone_into(&mut expected.settings.name);
+    ensure!(*renamed == expected, "the share is not {expected:?}");
     Ok(())
 }
 

@@ -83,6 +83,8 @@ fn required_by_cluster_command(command: &ClusterCommand) -> u32 {
         ChangeSnapshot { .. } | SetSnapshotSchedule { .. } => since::WINDOWS_SERVICES,
         IfShareUnchanged { .. } => since::GUARDED_SHARES,
         CountDay { .. } => since::COUNTED_DAYS,
+        RenameShare { .. } => since::SHARE_RENAMES,
+        SetEncryption { marked_shares_only: true, .. } => since::ENCRYPTION_BY_DEFAULT,
         UpdateMachineAccount { .. } => since::WINDOWS_SERVICES,
         PutShare { settings, .. } => required_by_share(settings),
         ImportShare { settings, .. } => required_by_share(settings).max(since::DOMAINS),

@@ -174,6 +174,7 @@ fn may_be_in_transaction(command: &ClusterCommand) -> bool {
         ClusterCommand::ImportUsers { .. }
             | ClusterCommand::ChangePassword { .. }
             | ClusterCommand::ChangeShareAccess { .. }
+            | ClusterCommand::RenameShare { .. }
             | ClusterCommand::UpdateMachineAccount { .. }
             | ClusterCommand::AddConsoleToken { .. }
             | ClusterCommand::RemoveConsoleToken { .. }

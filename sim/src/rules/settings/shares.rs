@@ -90,6 +90,17 @@ impl ShareModel {
             ClusterCommand::RemoveShare { name } => {
                 refusals.add_if(self.shares.remove(&name_key(name)).is_none(), NotFound)
             }
+            ClusterCommand::RenameShare { name, new_name } => {
+                let Some(mut share) = self.shares.remove(&name_key(name)) else {
+                    return refusals.0.push(NotFound);
+                };
+                refusals.add_if(
+                    new_name.is_empty() || new_name.len() > limits::TEXT_BYTES,
+                    InvalidParameter,
+                );
+                share.settings.name.clone_from(new_name);
+                refusals.add_if(self.shares.insert(name_key(new_name), share).is_some(), Exists);
+            }
             ClusterCommand::ChangeShareAccess { share, entries, removed, allow_everyone } => {
                 refusals.add_if(
                     entries.iter().any(|entry| !is_valid_sid(&entry.sid)),
@@ -309,7 +320,10 @@ pub fn draw_command(run: &mut RuleRun) -> ClusterCommand {
             replace,
         },
         11 => ClusterCommand::RemoveShare { name: draw_name(run, "s") },
-        12..17 => ClusterCommand::ChangeShareAccess {
+        16 => {
+            ClusterCommand::RenameShare { name: draw_name(run, "s"), new_name: draw_name(run, "s") }
+        }
+        12..16 => ClusterCommand::ChangeShareAccess {
             share: draw_name(run, "s"),
             entries: draw_entries(run),
             removed: (0..5).filter(|_| run.percent(40)).map(numbered_sid).collect(),

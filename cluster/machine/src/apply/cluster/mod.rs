@@ -17,6 +17,7 @@ pub mod record_coherence;
 pub mod record_volume_guid;
 pub mod remove_share;
 pub mod remove_user;
+pub mod rename_share;
 pub mod set_domain;
 pub mod set_encryption;
 pub mod shadow_copies;

@@ -8,10 +8,7 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn remove_share(&mut self, name: &str) -> CommandResult {
         let name = FoldedName::new(name);
         let id = self.state.shares.get(&name).ok_or(CommandRefusal::NotFound)?.id;
-        let in_use = self.state.opens().any(|(_, open)| open.share == id)
-            || self.state.intents().any(|(_, intent)| intent.terms.share == id)
-            || self.state.duties().any(|record| record.duty.share == id);
-        if in_use {
+        if self.state.is_share_in_use(id) {
             return Err(CommandRefusal::InUse);
         }
         self.state.shares.remove(&name);

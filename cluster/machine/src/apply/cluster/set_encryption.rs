@@ -1,4 +1,4 @@
-//! Sets whether every session must be encrypted, and whether clients that cannot encrypt are accepted.
+//! Sets which sessions are encrypted, and whether clients that cannot encrypt are accepted.
 
 use crate::apply::*;
 
@@ -7,10 +7,12 @@ impl StateTransition<'_> {
         &mut self,
         required: bool,
         accept_unencrypted: bool,
+        marked_shares_only: bool,
     ) -> CommandResult {
         let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
         cluster.encrypt_data = required;
         cluster.accept_unencrypted = accept_unencrypted;
+        cluster.encrypt_marked_shares_only = marked_shares_only;
         Ok(Outcome::Done)
     }
 }

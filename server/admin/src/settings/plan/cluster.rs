@@ -16,16 +16,23 @@ impl PlanBuilder<'_> {
         };
         let required = section.encryption_required;
         let accept_unencrypted = section.accept_unencrypted;
-        let is_equal =
-            cluster.encrypt_data == required && cluster.accept_unencrypted == accept_unencrypted;
-        let is_set = is_equal || cluster.encrypt_data || cluster.accept_unencrypted;
+        let marked_shares_only = section.encrypt_marked_shares_only;
+        let present =
+            [cluster.encrypt_data, cluster.accept_unencrypted, cluster.encrypt_marked_shares_only];
+        let is_equal = present == [required, accept_unencrypted, marked_shares_only];
+        let is_set = is_equal || present.contains(&true);
         self.add_step(PlanStep {
             item: self.item("encryption of sessions".to_owned(), "cluster", 0),
             kind: self.compare(is_set.then_some(()), |()| is_equal),
-            commands: vec![ClusterCommand::SetEncryption { required, accept_unencrypted }],
+            commands: vec![ClusterCommand::SetEncryption {
+                required,
+                accept_unencrypted,
+                marked_shares_only,
+            }],
             details: vec![
                 format!("encryption_required = {required}"),
                 format!("accept_unencrypted = {accept_unencrypted}"),
+                format!("encrypt_marked_shares_only = {marked_shares_only}"),
             ],
         });
 

@@ -61,6 +61,11 @@ pub fn handle(
     }
 }
 
+/// Ends the use of a share that was removed or renamed. Its client must not conclude that the files are gone.
+fn ensure_share_exists(ctx: &RequestContext) -> Result<(), NtStatus> {
+    ctx.node.cluster.state().share(ctx.tree.share).map(drop).ok_or(NtStatus::NETWORK_NAME_DELETED)
+}
+
 async fn serve_audited(ctx: RequestContext, request: CreateRequest) -> HandlerResult {
     let audited = audit::AuditedCreate::from_request(&request);
     let result = serve(ctx.clone(), request).await;
@@ -69,6 +74,7 @@ async fn serve_audited(ctx: RequestContext, request: CreateRequest) -> HandlerRe
 }
 
 async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult {
+    ensure_share_exists(&ctx)?;
     if ctx.tree.maximal_access == AccessMask::NONE {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
@@ -115,7 +121,12 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
                 let id = LeaseId { client_guid: caller.client_guid, key: lease.key.into() };
                 ctx.node.break_sender.wait_until_upgradable(&ctx.node, id).await;
             }
-            match open_path::run(&ctx, &mut plan).await {
+            let result = open_path::run(&ctx, &mut plan).await;
+            if result.is_err() {
+                // The log may have refused the open because the share has gone meanwhile.
+                ensure_share_exists(&ctx)?;
+            }
+            match result {
                 Err(failure) if ctx.connection.is_linux_client() => {
                     Box::pin(repetition::replay_or_fail(&ctx, &mut plan, failure)).await
                 }

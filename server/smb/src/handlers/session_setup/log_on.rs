@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_auth::UnixIds;
 use holdfast_cluster::command::{Command, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_node::Node;
+use holdfast_cluster::state::EncryptionRule;
 use holdfast_node::access::privilege_grants;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::connection::SessionChannel;
@@ -32,16 +32,19 @@ pub(super) async fn log_on(
     let node = &context.node;
     let connection = &context.connection;
     let negotiated = connection.negotiated().ok_or(NtStatus::INVALID_PARAMETER)?;
-    let must_encrypt = must_encrypt(node);
+    let rule = node.cluster.state().encryption_rule();
     let terms = SecurityTerms {
         dialect: negotiated.dialect,
         signing: negotiated.signing,
         cipher: negotiated.cipher,
         // The specification would not report this if clients without encryption are accepted
         // (3.3.5.5.3).
-        encrypt_data: must_encrypt && negotiated.cipher.is_some(),
+        encrypt_data: rule != EncryptionRule::MarkedShares && negotiated.cipher.is_some(),
     };
-    if must_encrypt && !terms.encrypt_data && node.cluster.state().rejects_unencrypted() {
+    if rule == EncryptionRule::Required
+        && !terms.encrypt_data
+        && node.cluster.state().rejects_unencrypted()
+    {
         // 3.3.5.5: clients without encryption are refused.
         info!(peer = %connection.peer, client = %connection.client_guid(), user = %logged_on.user.name,
             dialect = %negotiated.dialect,
@@ -115,9 +118,4 @@ pub(super) async fn unix_sids(
             Err(NtStatus::NO_LOGON_SERVERS.into())
         }
     }
-}
-
-/// EncryptData of the cluster ([MS-SMB2] 3.3.1.5).
-fn must_encrypt(node: &Node) -> bool {
-    node.cluster.state().cluster().is_some_and(|cluster| cluster.encrypt_data)
 }
