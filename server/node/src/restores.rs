@@ -38,6 +38,7 @@ pub async fn commit(
 ) -> Result<(), RestoreFailure> {
     let mut last_refusal = CommandRefusal::FileNotAvailable;
     for _ in 0..ATTEMPTS_MAX {
+        node.cluster.wait_for_state(|state| !state.is_creating_snapshot(volume)).await;
         let looked_up_at = node.cluster.state().name_version();
         let step = look_up(node, volume, id).await?;
         let command = Command::BeginRestore { step: step.clone(), looked_up_at };

@@ -65,8 +65,8 @@ pub async fn create(
     origin: SnapshotOrigin,
     access: SnapshotAccess,
 ) -> Result<SnapshotId, SnapshotFailure> {
-    // After a failover, a share can be half restored until this node has finished that.
-    node.cluster.wait_for_state(|state| state.restores_on(volume).next().is_none()).await;
+    // A long restore would otherwise leave the snapshot with a name from before that wait.
+    wait_for_restores(node, volume).await;
     let mut attempts = 1;
     loop {
         let id = SnapshotId { volume, time: now(node) };
@@ -80,6 +80,11 @@ pub async fn create(
         let elapsed = Duration::from_nanos(node.clock.wall().subsec_nanos().into());
         tokio::time::sleep(Duration::from_secs(1) - elapsed).await;
     }
+}
+
+/// Returns once no share of the volume is half restored.
+async fn wait_for_restores(node: &Node, volume: VolumeId) {
+    node.cluster.wait_for_state(|state| state.restores_on(volume).next().is_none()).await;
 }
 
 /// Deletes a snapshot that no shadow copy needs. The work goes on if the caller stops waiting.
@@ -157,6 +162,8 @@ impl SnapshotJob {
     ) -> Result<(), SnapshotFailure> {
         let root = self.provider.root_at(self.id.time)?.as_str().to_owned();
         self.record(SnapshotStep::BeginCreation { origin, root }).await?;
+        // The log begins no restore from here on, but another node may have begun one just before.
+        wait_for_restores(&self.node, self.id.volume).await;
         let needed = self.directories_of_set(origin);
         let created =
             self.provider.create(self.node.issuer(), self.id.time, access, needed.clone());

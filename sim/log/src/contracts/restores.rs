@@ -7,7 +7,7 @@ use holdfast_cluster::outcome::CommandRefusal::{
     DeletePending, FileNotAvailable, InUse, PlaceChanged,
 };
 use holdfast_cluster::outcome::DutyKind;
-use holdfast_cluster::state::{ClusterState, WaitTarget};
+use holdfast_cluster::state::{ClusterState, SnapshotRecord, SnapshotStatus, WaitTarget};
 use holdfast_proto::types::FileKey;
 
 use super::delegations::lies_beneath;
@@ -48,6 +48,11 @@ pub fn add_obstacles(step: &LogTransition<'_>, is_outdated: bool, obstacles: &mu
     obstacles.add_if(is_outdated, PlaceChanged);
     obstacles.add_if(is_open(state, restore), InUse);
     obstacles.add_if(state.delete_pending(restore.location.parent), DeletePending);
+    let is_being_created = |record: &SnapshotRecord| {
+        record.id.volume == restore.file.volume
+            && matches!(record.status, SnapshotStatus::Creating { .. })
+    };
+    obstacles.add_if(state.snapshots().records.iter().any(is_being_created), FileNotAvailable);
     let has_state = restore.files().any(|file| state.file(file).is_some());
     obstacles.allow_if(has_guard_users(state) || has_state, FileNotAvailable);
 }

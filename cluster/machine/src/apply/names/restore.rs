@@ -8,7 +8,7 @@ use holdfast_proto::types::{OpenId, ShareId, VolumeId};
 use crate::apply::*;
 use crate::command::{FileLocation, NameVersion, RestoreStep};
 use crate::outcome::{Duty, DutyKind};
-use crate::state::{FileState, PathLookup};
+use crate::state::{FileState, PathLookup, SnapshotStatus};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn begin_restore(
@@ -41,6 +41,7 @@ impl StateTransition<'_> {
         if self.check_guards(command, None).is_some()
             || step.files().any(is_busy)
             || is_reserved_root
+            || self.state.is_creating_snapshot(step.file.volume)
         {
             return Err(CommandRefusal::FileNotAvailable);
         }
@@ -94,6 +95,13 @@ impl ClusterState {
     fn has_path_reservation(&self, volume: VolumeId) -> bool {
         self.waits().any(|(_, wait)| {
             matches!(&wait.command, Command::ReservePath { location, .. } if location.parent.volume == volume)
+        })
+    }
+
+    /// True while the storage may be taking a snapshot of the volume, which must not contain half of a restore.
+    pub fn is_creating_snapshot(&self, volume: VolumeId) -> bool {
+        self.snapshots().records.iter().any(|record| {
+            record.id.volume == volume && matches!(record.status, SnapshotStatus::Creating { .. })
         })
     }
 
