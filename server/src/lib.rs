@@ -18,11 +18,12 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast_chaos::{drill, fault_command};
 use holdfast_cli::{
     acl, address, apply, audit, cluster, config, console, doctor, domain, file, group,
-    mac_metadata, node, privilege, session, share, snapshot, status, user, verify, volume, why,
+    mac_metadata, node, privilege, replaced, restore, session, share, snapshot, status, user,
+    verify, volume, why,
 };
 use holdfast_host::broken_pipe::exit_on_broken_pipe;
 use holdfast_host::build_info;
-use holdfast_maintenance::{backup, mount_helper, restore, service};
+use holdfast_maintenance::{backup, mount_helper, service};
 use holdfast_setup::{disks, from_samba, host as setup};
 
 const COMMIT: &str = env!("HOLDFAST_BUILD_COMMIT");
@@ -142,11 +143,11 @@ enum TopLevelCommand {
     #[command(subcommand, long_about = backup::LONG_ABOUT, after_help = backup::EXAMPLES)]
     Backup(backup::BackupCommand),
     /// Put a file, a folder or a share back from a snapshot or a backup
-    #[command(long_about = restore::command::LONG_ABOUT, after_help = restore::command::EXAMPLES)]
-    Restore(restore::command::RestoreArguments),
+    #[command(long_about = restore::LONG_ABOUT, after_help = restore::EXAMPLES)]
+    Restore(restore::RestoreArguments),
     /// List, put back and delete the files that restores have replaced
-    #[command(subcommand, long_about = restore::replaced::LONG_ABOUT)]
-    Replaced(restore::replaced::ReplacedCommand),
+    #[command(subcommand, long_about = replaced::LONG_ABOUT)]
+    Replaced(replaced::ReplacedCommand),
     /// Manage tokens for the web console
     #[command(subcommand, long_about = console::LONG_ABOUT)]
     Console(console::ConsoleCommand),
@@ -248,8 +249,8 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Privilege(command) => privilege::run(command),
         TopLevelCommand::Snapshot(command) => snapshot::run(command),
         TopLevelCommand::Backup(command) => backup::run(command),
-        TopLevelCommand::Restore(arguments) => restore::command::run(arguments),
-        TopLevelCommand::Replaced(command) => restore::replaced::run(command),
+        TopLevelCommand::Restore(arguments) => restore::run(arguments),
+        TopLevelCommand::Replaced(command) => replaced::run(command),
         TopLevelCommand::Console(command) => console::run(command),
         TopLevelCommand::PassListener { socket } => holdfast_chaos::pass_listener(&socket),
         TopLevelCommand::Config(command) => config::run(command),

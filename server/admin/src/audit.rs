@@ -2,6 +2,7 @@
 
 mod action;
 mod actor;
+mod forwarded_actor;
 
 use holdfast_cluster::command::{ClusterCommand, VolumeStep};
 use holdfast_cluster::state::ClusterState;

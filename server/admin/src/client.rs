@@ -1,5 +1,7 @@
 //! Client of a node's admin service, for the commands of `holdfast`.
 
+mod jobs;
+
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;

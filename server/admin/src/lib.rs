@@ -21,8 +21,10 @@ mod exceeded_limits;
 mod faults;
 mod file_use;
 mod files;
+mod forwarding;
 pub mod health;
 mod http;
+mod jobs;
 mod maintenance;
 mod members;
 pub mod monitoring;
@@ -55,6 +57,7 @@ pub use client::{AdminClient, AdminError};
 pub use contacts::{MemberContacts, monitor_members};
 pub use doctor::finding_from_proto as finding_from_wire;
 pub use http::HttpTroubles;
+pub use jobs::JobTable;
 pub use maintenance::LatestMaintenanceReport;
 pub use names::{
     InvalidName, check_group_name, check_share_name, check_stored_user_name, check_user_name,

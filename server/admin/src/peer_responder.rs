@@ -1,4 +1,5 @@
-//! Answers the requests of other members that need more than the node: its contacts, and the steps of a drill.
+//! Answers the requests of other members that need more than the node: its contacts, the steps of a drill, and the requests of
+//! administrators that need its volumes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use prost::Message;
 
 use crate::pb::contact::State;
 use crate::service::JoinedNode;
-use crate::{contacts, drill};
+use crate::{contacts, drill, forwarding};
 
 /// Stands before the node's own handler. It also answers on an arbiter, where that handler refuses everything.
 pub struct AdminPeerResponder {
@@ -43,6 +44,9 @@ impl PeerHandler for AdminPeerResponder {
             }
             Some(request::Kind::TestClientPort(arguments)) => {
                 step_reply(drill::connect_as_client(joined, &arguments.address).await)
+            }
+            Some(request::Kind::Forwarded(encoded)) => {
+                reply::Kind::Forwarded(forwarding::answer(joined, &encoded).await)
             }
             _ => return self.node_handler.handle(from, request).await,
         })

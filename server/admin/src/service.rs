@@ -5,7 +5,7 @@ mod settings_files;
 mod share_names;
 mod share_settings;
 mod shares;
-mod snapshots;
+pub(crate) mod snapshots;
 mod submitting;
 mod views;
 mod volumes;
@@ -44,7 +44,8 @@ use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, moving_volumes, nodes, pb,
     sessions, share_access, users,
 };
-use crate::access_explanation;
+use crate::forwarding::on_server_of;
+use crate::pb::forwarded_request::Kind;
 use crate::share_revision;
 use crate::state_view::{self, PreJoinState, StateView};
 
@@ -337,9 +338,8 @@ impl Admin for AdminService {
 
     async fn why(&self, request: Request<pb::WhyRequest>) -> Reply<pb::WhyReply> {
         self.catch_up().await?;
-        access_explanation::explain(&self.joined()?.node, request.get_ref())
-            .await
-            .map(Response::new)
+        let request = request.into_inner();
+        on_server_of(self, &request.path.clone(), Kind::Why(request)).await.map(Response::new)
     }
 
     async fn set_encryption(&self, request: Request<pb::SetEncryptionRequest>) -> Reply<pb::Done> {
@@ -497,6 +497,23 @@ impl Admin for AdminService {
         Ok(Response::new(pb::Done {}))
     }
 
+    async fn start_job(&self, request: Request<pb::JobRequest>) -> Reply<pb::Job> {
+        let view = self.read_state().await?;
+        crate::jobs::start(self, &view.state, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn follow_job(&self, request: Request<pb::FollowJobRequest>) -> Reply<pb::Job> {
+        crate::jobs::follow(self, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn take_job(&self, _: Request<pb::Done>) -> Reply<pb::JobAssignment> {
+        Ok(Response::new(crate::jobs::take(self.joined()?).await))
+    }
+
+    async fn report_job(&self, request: Request<pb::JobReport>) -> Reply<pb::ReportJobReply> {
+        Ok(Response::new(crate::jobs::report(self.joined()?, request.into_inner())))
+    }
+
     async fn fence_node(
         &self,
         request: Request<pb::FenceNodeRequest>,
@@ -599,14 +616,15 @@ impl Admin for AdminService {
 
     async fn edit_acl(&self, request: Request<pb::EditAclRequest>) -> Reply<pb::FileAcl> {
         self.catch_up().await?;
-        let node = &self.joined()?.node;
         let pb::EditAclRequest { path, change } = request.into_inner();
         if let Some(change) = change {
             let action =
                 AdminAction::new("change acl", path.clone()).change(acl::describe_change(&change));
-            self.audited(action, acl::change(node, &path, &change)).await?;
+            let edit = pb::EditAclRequest { path: path.clone(), change: Some(change) };
+            self.audited(action, on_server_of::<pb::Done>(self, &path, Kind::Acl(edit))).await?;
         }
-        acl::show(node, &path).await.map(Response::new)
+        let show = pb::EditAclRequest { path: path.clone(), change: None };
+        on_server_of(self, &path, Kind::Acl(show)).await.map(Response::new)
     }
 
     async fn propagate_acl(
@@ -614,7 +632,8 @@ impl Admin for AdminService {
         request: Request<pb::PropagateAclRequest>,
     ) -> Reply<pb::PropagateAclReply> {
         let action = AdminAction::new("propagate acl", request.get_ref().path.clone());
-        self.audited(action, acl::propagate(&self.joined()?.node, request.get_ref()))
+        let kind = Kind::PropagateAcl(request.get_ref().clone());
+        self.audited(action, on_server_of(self, &request.get_ref().path, kind))
             .await
             .map(Response::new)
     }

@@ -14,6 +14,8 @@ pub mod group;
 pub mod mac_metadata;
 pub mod node;
 pub mod privilege;
+pub mod replaced;
+pub mod restore;
 pub mod session;
 pub mod share;
 mod sizes;

@@ -257,8 +257,13 @@ pub async fn handle_request(
         Some(request::Kind::PasswordAttempt(attempt)) => {
             reply::Kind::PasswordAttemptAdmitted(password_attempts::count(node, &attempt).await)
         }
-        // The admin service answers the requests of a drill before they get here.
-        Some(request::Kind::StartCanary(_) | request::Kind::TestClientPort(_)) | None => {
+        // The admin service answers these requests before they get here.
+        Some(
+            request::Kind::StartCanary(_)
+            | request::Kind::TestClientPort(_)
+            | request::Kind::Forwarded(_),
+        )
+        | None => {
             return PeerReply::NotNow;
         }
     };

@@ -3,6 +3,7 @@
 
 pub mod backup;
 mod incident;
+pub mod jobs;
 pub mod local_node;
 pub mod mount_helper;
 pub mod quota;

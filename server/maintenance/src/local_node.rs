@@ -21,6 +21,18 @@ pub struct MaintenanceArguments {
     pub state: StateDirectory,
 }
 
+/// What a job needs of the host on which it runs.
+pub struct LocalHost {
+    pub config: NodeConfig,
+    pub state: StateDirectory,
+}
+
+impl MaintenanceArguments {
+    pub fn load(&self) -> anyhow::Result<LocalHost> {
+        Ok(LocalHost { config: self.config.load()?, state: self.state.clone() })
+    }
+}
+
 pub async fn connect(config: &NodeConfig) -> Result<AdminClient, AdminError> {
     let directory = DataDirectory::at(&config.data_directory);
     AdminClient::connect_with_timeout(&directory, STATUS_TIMEOUT).await

@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 
 use crate::incident::Incident;
 
+const DEFAULT_PATH: &str = "/var/lib/holdfast-maintenance";
 /// JSON.
 const INCIDENT_FILE: &str = "incident.json";
 /// Text: why the latest delivery has failed.
@@ -41,9 +42,15 @@ pub struct StateDirectory {
         long = "state-directory",
         id = "state_directory",
         value_name = "DIR",
-        default_value = "/var/lib/holdfast-maintenance"
+        default_value = DEFAULT_PATH
     )]
     path: PathBuf,
+}
+
+impl Default for StateDirectory {
+    fn default() -> StateDirectory {
+        StateDirectory { path: PathBuf::from(DEFAULT_PATH) }
+    }
 }
 
 impl StateDirectory {

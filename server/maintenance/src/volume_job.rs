@@ -1,7 +1,5 @@
 //! Long work of a command on a mounted volume, such as a backup: where the volume is, and the end of the work when it moves.
 
-use std::fs::File;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::thread;
 
@@ -12,17 +10,14 @@ use holdfast_host::config::NodeConfig;
 use holdfast_proto::types::VolumeId;
 use holdfast_system::evictable_lock::EvictableLock;
 use holdfast_system::files::with_path;
-use holdfast_terminal::progress_poller::ProgressPoller;
 use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::local::VolumeIdFile;
-use holdfast_vfs::local::restore::RestoreDirectory;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 /// Room for a recursive walk of the deepest tree that a path can name.
 const STACK_BYTES: usize = 32 << 20;
-const RESTORE_WAIT_SECONDS_MAX: u64 = 300;
 
 /// The epoch of this node's grant if it serves a moving volume, and 0 for a volume that does not move.
 pub fn served_epoch(config: &NodeConfig, status: &pb::StatusReply, volume: u64) -> Option<u64> {
@@ -63,31 +58,6 @@ impl ServedVolume {
     pub fn lock(&self) -> anyhow::Result<EvictableLock> {
         let lock = EvictableLock::try_acquire(&EvictableLock::path_for_volume(&self.root))?;
         lock.with_context(|| format!("a backup or restoration of volume {} is running", self.id))
-    }
-
-    /// Waits while a share may be half restored, so that no copy is made of that. Until the result is dropped, this host begins
-    /// no restore.
-    pub fn pause_restores(&self) -> anyhow::Result<EvictableLock> {
-        let mut progress = ProgressPoller::without_limit();
-        let lock = loop {
-            match EvictableLock::try_acquire(&EvictableLock::path_for_restores(&self.root))? {
-                Some(lock) => break lock,
-                None => progress.block("waiting for the end of a restore"),
-            }
-        };
-        // A node finishes the restore of a command that has ended, as after a failover.
-        let root = File::open(&self.root)?;
-        let mut progress = ProgressPoller::start(RESTORE_WAIT_SECONDS_MAX);
-        while RestoreDirectory::is_any_under_way(root.as_fd())? {
-            if progress.has_timed_out() {
-                bail!(
-                    "a restore on volume {} does not finish: see the logs of the node and the maintenance service",
-                    self.id
-                );
-            }
-            progress.block("waiting for the end of a restore");
-        }
-        Ok(lock)
     }
 
     /// Like [`ServedVolume::lock`], but ends a job that is running.

@@ -485,6 +485,7 @@ fn joined_node(
         contacts: MemberContacts::default(),
         canary: Arc::default(),
         http_troubles: Default::default(),
+        jobs: holdfast_admin::JobTable::default(),
         maintenance: LatestMaintenanceReport::load(
             DataDirectory::at(&config.data_directory).maintenance_report(),
         ),

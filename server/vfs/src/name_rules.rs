@@ -33,6 +33,8 @@ pub const RESTORES_DIRECTORY: &str = ".holdfast/restores";
 
 /// The directory at the root of a btrfs volume with its snapshots, unless the configuration names another one.
 pub const BTRFS_SNAPSHOT_DIRECTORY: &str = ".holdfast-snapshots";
+/// A directory that is created in this one is a snapshot of CephFS.
+pub const CEPH_SNAPSHOT_DIRECTORY: &str = ".snap";
 
 /// Prefix of orphans in the staging directory: files that were unlinked while clients have them open. The number of the
 /// step that removed the name follows.

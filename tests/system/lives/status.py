@@ -22,6 +22,7 @@ WARNINGS = {
     "backup not proved": "the backup of volume 1 is not proved",
     "backup cannot free space": "the backup of volume 1 cannot free space",
     "volume full": "volume 1 is (nearly )?full",
+    "restores untidied": "restores of volume 1 cannot be tidied",
     "snapshots fail": "snapshots of volume 1 fail",
     "snapshots incomplete": "snapshots of volume 1 are incomplete",
 }
@@ -55,6 +56,8 @@ def has_cause(life: Life, kind: str, text: str) -> bool:
             return "target rotten" in life.past_obstacles
         case "volume full" | "snapshots fail":
             return "volume full" in life.obstacles
+        case "restores untidied":
+            return "volume full" in life.past_obstacles
         case "snapshots incomplete":
             return f"{MADE_BY_ROOT}subvolume" in text
     return False

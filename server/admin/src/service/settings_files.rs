@@ -43,7 +43,7 @@ impl AdminService {
             let cluster = self.cluster()?;
             let node = &self.joined()?.node;
             let submit = |command: ClusterCommand, subject: String| async move {
-                snapshots::try_storage(node, std::slice::from_ref(&command)).await?;
+                snapshots::try_storage(self, std::slice::from_ref(&command)).await?;
                 let action = AdminAction::for_command(node, &command);
                 let submitted = settings::submit(cluster, command.clone(), subject);
                 auditor.run(action, size_limit::with_quotas(node, &[command], submitted)).await
@@ -86,7 +86,7 @@ impl AdminService {
         if commands.iter().any(uses_timed_fencing) {
             crate::doctor::ensure_clock_rates_match(node).await?;
         }
-        snapshots::try_storage(node, &commands).await?;
+        snapshots::try_storage(self, &commands).await?;
         let actions: Vec<AdminAction> =
             commands.iter().map(|command| AdminAction::for_command(node, command)).collect();
         let submitted = transaction::submit(&*node.cluster, parts);

@@ -17,6 +17,8 @@ use tonic::Status;
 
 use super::AdminService;
 use crate::audit::AdminAction;
+use crate::forwarding::on_server;
+use crate::pb::forwarded_request::Kind;
 use crate::pb::{self, change_snapshots_request::Change};
 use crate::refusals::{refusal_status, submit_error_status};
 use crate::snapshot_records;
@@ -34,14 +36,14 @@ impl AdminService {
         })? {
             Change::Create(_) => {
                 let action = AdminAction::new("create snapshot", format!("volume {}", volume.0));
-                let id = self.audited(action, create(node, volume)).await?;
-                return Ok(pb::ChangeSnapshotsReply { name: token(id.time) });
+                let snapshot = self.audited(action, create(self, volume)).await?;
+                return Ok(pb::ChangeSnapshotsReply { name: snapshot.name });
             }
             Change::Delete(name) => {
-                let id = parse_id(volume, &name)?;
+                let snapshot = reference_to(parse_id(volume, &name)?);
                 let action = AdminAction::new("delete snapshot", name)
                     .target(format!("volume {}", volume.0));
-                self.audited(action, delete(node, id)).await?;
+                self.audited(action, delete(self, snapshot)).await?;
             }
             Change::Annotate(pb::SnapshotAnnotation { name, note, kept }) => {
                 let id = parse_id(volume, &name)?;
@@ -62,7 +64,7 @@ impl AdminService {
                 let command = ClusterCommand::SetSnapshotSchedule {
                     schedule: SnapshotSchedule { volume, interval_seconds, keep },
                 };
-                try_storage(node, std::slice::from_ref(&command)).await?;
+                try_storage(self, std::slice::from_ref(&command)).await?;
                 let subject = format!(
                     "schedule of volume {} for every {}",
                     volume.0,
@@ -89,33 +91,56 @@ impl AdminService {
 
 /// Creates and deletes a snapshot for each new schedule among `commands`. Nothing else shows that the storage permits both.
 pub(super) async fn try_storage(
-    node: &Arc<Node>,
+    service: &AdminService,
     commands: &[ClusterCommand],
 ) -> Result<(), Status> {
     for command in commands {
         if let ClusterCommand::SetSnapshotSchedule { schedule } = command
             && schedule.keep > 0
-            && node
+            && service
+                .joined()?
                 .cluster
                 .state()
                 .snapshots()
                 .schedule(schedule.volume, schedule.interval_seconds)
                 .is_none()
         {
-            delete(node, create(node, schedule.volume).await?).await?;
+            delete(service, create(service, schedule.volume).await?).await?;
         }
     }
     Ok(())
 }
 
-async fn create(node: &Arc<Node>, volume: VolumeId) -> Result<SnapshotId, Status> {
-    let result =
-        snapshots::create(node, volume, SnapshotOrigin::Manual, SnapshotAccess::ReadOnly).await;
-    result.map_err(|failure| failure_status(failure, &format!("snapshot of volume {}", volume.0)))
+async fn create(service: &AdminService, volume: VolumeId) -> Result<pb::Snapshot, Status> {
+    on_server(service, volume, Kind::CreateSnapshot(volume.0)).await
 }
 
-async fn delete(node: &Arc<Node>, id: SnapshotId) -> Result<(), Status> {
-    snapshots::delete(node, id).await.map_err(|failure| {
+async fn delete(service: &AdminService, snapshot: pb::Snapshot) -> Result<pb::Done, Status> {
+    on_server(service, VolumeId(snapshot.volume), Kind::DeleteSnapshot(snapshot)).await
+}
+
+/// Only the volume and the name.
+fn reference_to(id: SnapshotId) -> pb::Snapshot {
+    pb::Snapshot { volume: id.volume.0, name: token(id.time), ..pb::Snapshot::default() }
+}
+
+pub(crate) async fn create_here(
+    node: &Arc<Node>,
+    volume: VolumeId,
+) -> Result<pb::Snapshot, Status> {
+    let result =
+        snapshots::create(node, volume, SnapshotOrigin::Manual, SnapshotAccess::ReadOnly).await;
+    result
+        .map(reference_to)
+        .map_err(|failure| failure_status(failure, &format!("snapshot of volume {}", volume.0)))
+}
+
+pub(crate) async fn delete_here(
+    node: &Arc<Node>,
+    snapshot: &pb::Snapshot,
+) -> Result<pb::Done, Status> {
+    let id = parse_id(VolumeId(snapshot.volume), &snapshot.name)?;
+    snapshots::delete(node, id).await.map(|()| pb::Done {}).map_err(|failure| {
         let is_kept = node.cluster.state().snapshots().record(id).is_some_and(|record| record.kept);
         match is_kept {
             true => Status::failed_precondition(format!(

@@ -17,7 +17,7 @@ use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::maintenance::LatestMaintenanceReport;
 use crate::monitoring::LogMetrics;
-use crate::{MemberContacts, drill};
+use crate::{JobTable, MemberContacts, drill};
 
 /// What the service needs of a node that has joined its cluster.
 pub struct JoinedNode {
@@ -32,6 +32,7 @@ pub struct JoinedNode {
     pub canary: Arc<drill::FenceCanary>,
     pub http_troubles: crate::HttpTroubles,
     pub maintenance: LatestMaintenanceReport,
+    pub jobs: JobTable,
 }
 
 /// What the service reports about its own node besides the cluster's state.

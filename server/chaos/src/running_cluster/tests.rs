@@ -144,6 +144,7 @@ impl TestNode {
             contacts: Default::default(),
             canary: Arc::default(),
             http_troubles: Default::default(),
+            jobs: Default::default(),
             maintenance: LatestMaintenanceReport::load(scratch.path().join("report")),
         };
         assert!(joined_slot.set(joined).is_ok());

@@ -1,20 +1,16 @@
 //! `holdfast share list`: the shares with their options, and the space that each one takes.
 
-use std::path::Path;
+use std::collections::BTreeMap;
 
-use clap::Args;
 use holdfast_admin::pb;
 use holdfast_maintenance::quota::limit_of;
-use holdfast_node::recycle_bin;
 use holdfast_system::size::format_bytes;
 use holdfast_terminal::CommandResult;
-use holdfast_terminal::listing::{ListFormat, TableColumns};
-use holdfast_terminal::node_selector::NodeSelector;
-use parking_lot::Mutex;
+use holdfast_terminal::listing::TableColumns;
 use serde_json::{Value, json};
 
 use super::{host_options, policy_options};
-use crate::sizes::{Meter, Method, SizeOptions, format_size};
+use crate::sizes::{SizedListArguments, Subject, format_size};
 
 pub const LONG_ABOUT: &str = "List the shares, with the space that each one takes.\n\n\
     USED includes the recycle bin, and no snapshot. It is known at once on CephFS, and where a quota enforces a size limit. \
@@ -23,17 +19,6 @@ pub const LONG_ABOUT: &str = "List the shares, with the space that each one take
 /// The warning of `status` and `list` about a volume with timed fencing.
 pub const TIMED_FENCING_WARNING: &str = "a lost node that was only paused can overwrite newer data of others (`holdfast share add --help`)";
 
-#[derive(Args)]
-pub struct ListSharesArguments {
-    #[command(flatten)]
-    sizes: SizeOptions,
-    #[command(flatten)]
-    format: ListFormat,
-    #[command(flatten)]
-    node: NodeSelector,
-}
-
-#[derive(Clone)]
 struct Row {
     share: pb::Share,
     used: Option<u64>,
@@ -54,47 +39,27 @@ const COLUMNS: TableColumns<'static, Row> = &[
     ("COMMENT", |row| row.share.comment.clone()),
 ];
 
-pub async fn run(arguments: ListSharesArguments) -> CommandResult {
-    let ListSharesArguments { sizes, format, node } = arguments;
-    let shares = node.connect().await?.shares().await?;
-    let rows = shares.into_iter().map(|share| Row { share, used: None, recycled: None });
-    let rows = sizes.fill_in(&node, &format, rows.collect(), measure).await?;
-    format.print(&rows, to_json, COLUMNS, format_line);
-    Ok(())
-}
-
-/// Recycle bins come first, because they are smaller.
-fn measure(meter: &Meter, method: Method, rows: &Mutex<Vec<Row>>) {
-    let known = rows.lock().clone();
-    for (index, row) in known.iter().enumerate() {
-        if row.recycled.is_none() && (method == Method::Walk || has_bin(&row.share)) {
-            // A bin that was switched off keeps its files.
-            let recycled = recycled_bytes(meter, method, &row.share);
-            let is_shown = |bytes: &u64| *bytes > 0 || has_bin(&row.share);
-            rows.lock()[index].recycled = recycled.filter(is_shown);
-        }
-    }
-    for (index, row) in known.iter().enumerate().filter(|(_, row)| row.used.is_none()) {
-        let used = meter.used(method, row.share.volume, path_of(&row.share));
-        rows.lock()[index].used = used;
-    }
-}
-
-fn recycled_bytes(meter: &Meter, method: Method, share: &pb::Share) -> Option<u64> {
-    let roots = match share.policy.as_ref().is_some_and(|policy| policy.home_directories) {
-        true => meter.subdirectories(share.volume, path_of(share))?,
-        false => vec![path_of(share).to_owned()],
+pub async fn run(arguments: SizedListArguments) -> CommandResult {
+    let shares = arguments.node.connect().await?.shares().await?;
+    let sizes = arguments.sizes(Subject::Shares).await?;
+    let measured = sizes.values().flat_map(|usage| &usage.shares);
+    let measured = BTreeMap::from_iter(measured.map(|space| (&space.share, space)));
+    let row = |share: pb::Share| {
+        let space = measured.get(&share.name);
+        let used = space.and_then(|space| space.used_bytes);
+        Row { used, recycled: space.and_then(|space| space.recycled_bytes), share }
     };
-    let bins = roots.iter().map(|root| root.join(recycle_bin::DIRECTORY_NAME));
-    bins.map(|bin| meter.used(method, share.volume, &bin)).sum()
+    arguments.format.print(
+        &Vec::from_iter(shares.into_iter().map(row)),
+        to_json,
+        COLUMNS,
+        format_line,
+    );
+    Ok(())
 }
 
 fn has_bin(share: &pb::Share) -> bool {
     share.policy.as_ref().is_some_and(|policy| policy.recycle_days.is_some())
-}
-
-fn path_of(share: &pb::Share) -> &Path {
-    Path::new(share.path.trim_matches('/'))
 }
 
 fn format_line(Row { share, used, recycled }: &Row) -> String {

@@ -32,7 +32,6 @@ use holdfast_vfs::local::LocalVolume;
 use self::access::{AllowArguments, DenyArguments, RevokeArguments, ShowAccessArguments};
 use self::announce::AnnounceArguments;
 use self::host_options::ModeOption;
-use self::list::ListSharesArguments;
 pub use self::list::TIMED_FENCING_WARNING;
 use self::policy_options::PolicyOptions;
 use holdfast_terminal::share_lookup::find_share;
@@ -62,7 +61,7 @@ pub enum ShareCommand {
     Set(SetShareArguments),
     /// List the shares, with the space that each one takes
     #[command(aliases = ["show", "ls"], long_about = list::LONG_ABOUT)]
-    List(ListSharesArguments),
+    List(crate::sizes::SizedListArguments),
     /// Let users and groups use a share. Once a share has an entry, only users whom an entry allows
     /// may use it
     #[command(

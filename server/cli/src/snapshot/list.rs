@@ -1,21 +1,14 @@
 //! `holdfast snapshot list`: the snapshots of the log, and those of the backup, with the space that each one holds.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-
-use clap::Args;
 use holdfast_admin::pb;
-use holdfast_proto::fsctl::srv_enumerate_snapshots::token;
-use holdfast_proto::types::FileTime;
+use holdfast_maintenance::jobs::BACKUP_SNAPSHOT_PREFIX;
 use holdfast_system::size::format_bytes;
-use holdfast_terminal::listing::{ListFormat, TableColumns};
-use holdfast_terminal::node_selector::NodeSelector;
+use holdfast_terminal::listing::TableColumns;
 use holdfast_terminal::{CommandResult, json};
 use holdfast_vfs::name_rules::BACKUP_DIRECTORY;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::sizes::{Meter, Method, SizeOptions, format_size};
+use crate::sizes::{SizedListArguments, Subject, format_size};
 
 pub const LONG_ABOUT: &str = "List the snapshots that Holdfast has made, oldest first.\n\n\
     FREES is the space that the deletion of that one snapshot returns. Data that several snapshots share returns only with the \
@@ -23,24 +16,8 @@ pub const LONG_ABOUT: &str = "List the snapshots that Holdfast has made, oldest 
     The snapshots from which the next backup continues come last, with the origin \"backup\": `holdfast backup release` \
     deletes them. `holdfast replaced list` shows the data that restores have replaced.";
 
-/// The origin of the backup's snapshots, and the beginning of their names.
-pub const BACKUP: &str = "backup";
-
-#[derive(Args)]
-pub struct ListSnapshotsArguments {
-    #[command(flatten)]
-    sizes: SizeOptions,
-    #[command(flatten)]
-    format: ListFormat,
-    #[command(flatten)]
-    node: NodeSelector,
-}
-
-#[derive(Clone)]
 struct Row {
     snapshot: pb::Snapshot,
-    /// The paths on the volume that hold its data. Empty while it is created or deleted.
-    trees: Vec<PathBuf>,
     frees: Option<u64>,
 }
 
@@ -53,59 +30,36 @@ const COLUMNS: TableColumns<'static, Row> = &[
     ("NOTE", |row| remarks(&row.snapshot).join(", ")),
 ];
 
-pub async fn run(arguments: ListSnapshotsArguments) -> CommandResult {
-    let ListSnapshotsArguments { sizes, format, node } = arguments;
-    let snapshots = node.connect().await?.list_snapshots().await?.snapshots;
-    let rows = snapshots.into_iter().map(|snapshot| {
-        let tree = (snapshot.status == "ready").then(|| PathBuf::from(&snapshot.path));
-        Row { snapshot, trees: tree.into_iter().collect(), frees: None }
-    });
-    let rows = sizes.fill_in(&node, &format, rows.collect(), measure).await?;
-    format.print(&rows, to_json, COLUMNS, format_line);
+pub async fn run(arguments: SizedListArguments) -> CommandResult {
+    let snapshots = arguments.node.connect().await?.list_snapshots().await?.snapshots;
+    let sizes = arguments.sizes(Subject::Snapshots).await?;
+    let mut rows = Vec::new();
+    for snapshot in snapshots {
+        let mut measured =
+            sizes.get(&snapshot.volume).into_iter().flat_map(|usage| &usage.snapshots);
+        let frees =
+            measured.find(|space| space.name == snapshot.name).and_then(|space| space.frees_bytes);
+        rows.push(Row { snapshot, frees });
+    }
+    for (volume, usage) in sizes {
+        let held = usage.snapshots.into_iter().filter(|space| space.is_of_backup);
+        rows.extend(held.map(|space| backup_row(volume, space)));
+    }
+    arguments.format.print(&rows, to_json, COLUMNS, format_line);
     Ok(())
 }
 
-fn measure(meter: &Meter, method: Method, rows: &Mutex<Vec<Row>>) {
-    if method == Method::Quota {
-        let held: Vec<Row> =
-            meter.volumes().flat_map(|volume| backup_rows(meter, volume)).collect();
-        rows.lock().extend(held);
-    }
-    let known = rows.lock().clone();
-    for (index, Row { snapshot, trees, frees }) in known.iter().enumerate() {
-        if frees.is_none() && !trees.is_empty() {
-            let frees =
-                trees.iter().map(|tree| meter.exclusive(method, snapshot.volume, tree)).sum();
-            rows.lock()[index].frees = frees;
-        }
-    }
-}
-
-/// A backup takes a snapshot of each subvolume, and names it by the subvolume's id and the backup's time in microseconds.
-fn backup_rows(meter: &Meter, volume: u64) -> Vec<Row> {
-    let time_of = |path: &Path| {
-        let (id, micros) = path.file_name()?.to_str()?.split_once('-')?;
-        id.parse::<u64>().ok().and(micros.parse::<i64>().ok())
+fn backup_row(volume: u64, space: pb::SnapshotSpace) -> Row {
+    let snapshot = pb::Snapshot {
+        volume,
+        name: space.name,
+        origin: BACKUP_SNAPSHOT_PREFIX.to_owned(),
+        status: "held".to_owned(),
+        path: BACKUP_DIRECTORY.to_owned(),
+        note: "`holdfast backup release` deletes it".to_owned(),
+        ..pb::Snapshot::default()
     };
-    let mut backups: BTreeMap<i64, Vec<PathBuf>> = BTreeMap::new();
-    for path in meter.subdirectories(volume, Path::new(BACKUP_DIRECTORY)).unwrap_or_default() {
-        if let Some(micros) = time_of(&path) {
-            backups.entry(micros).or_default().push(path);
-        }
-    }
-    let rows = backups.into_iter().map(|(micros, trees)| {
-        let snapshot = pb::Snapshot {
-            volume,
-            name: format!("{BACKUP}{}", token(FileTime::from_unix(micros / 1_000_000, 0))),
-            origin: BACKUP.to_owned(),
-            status: "held".to_owned(),
-            path: BACKUP_DIRECTORY.to_owned(),
-            note: "`holdfast backup release` deletes it".to_owned(),
-            ..pb::Snapshot::default()
-        };
-        Row { snapshot, trees, frees: None }
-    });
-    rows.collect()
+    Row { snapshot, frees: space.frees_bytes }
 }
 
 fn remarks(snapshot: &pb::Snapshot) -> Vec<String> {
@@ -126,7 +80,7 @@ fn format_line(row: &Row) -> String {
     fields.join("  ")
 }
 
-fn to_json(Row { snapshot, frees, .. }: &Row) -> Value {
+fn to_json(Row { snapshot, frees }: &Row) -> Value {
     let missing = |omission: &pb::SnapshotOmission| json!({ "path": omission.path, "reason": omission.reason });
     json!({
         "name": snapshot.name,

@@ -10,6 +10,7 @@ use holdfast_admin::pb;
 use holdfast_admin::pb::change_snapshots_request::Change;
 use holdfast_cluster::command::SnapshotStep;
 use holdfast_cluster::state::limits;
+use holdfast_maintenance::jobs::BACKUP_SNAPSHOT_PREFIX;
 use holdfast_system::duration::{format_interval, parse_interval};
 use holdfast_terminal::argument_values::parse_volume_id;
 use holdfast_terminal::confirmation::confirm;
@@ -18,9 +19,9 @@ use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use holdfast_terminal::{CommandResult, block_on};
 use serde_json::json;
 
-use self::list::ListSnapshotsArguments;
 use self::request::change;
 use self::restore::RestoreSnapshotArguments;
+use crate::sizes::SizedListArguments;
 
 pub const LONG_ABOUT: &str = "Create, delete and restore snapshots of volumes, by hand or by schedule.\n\n\
     Clients see snapshots as previous versions. CephFS and btrfs need no configuration. Other storage needs a \
@@ -41,7 +42,7 @@ pub enum SnapshotCommand {
     },
     /// List the snapshots that Holdfast has made, with the space that each one holds
     #[command(long_about = list::LONG_ABOUT)]
-    List(ListSnapshotsArguments),
+    List(SizedListArguments),
     /// Give a snapshot a note, or keep it from expiry
     #[command(group(ArgGroup::new("changes").required(true).multiple(true)))]
     Set {
@@ -147,7 +148,7 @@ pub fn run(command: SnapshotCommand) -> CommandResult {
         }
         SnapshotCommand::Delete { name, yes, volume } => {
             ensure!(
-                !name.starts_with(list::BACKUP),
+                !name.starts_with(BACKUP_SNAPSHOT_PREFIX),
                 "{name} belongs to the backup: `holdfast backup release` deletes it, and the next copy is then a full one"
             );
             confirm(&format!("Snapshot {name} will be deleted permanently."), yes)?;

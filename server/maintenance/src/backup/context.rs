@@ -41,11 +41,18 @@ impl BackupVolume {
 
 impl BackupContext<'_> {
     pub fn open(host: &MaintenanceArguments, volume: u64) -> anyhow::Result<BackupContext<'_>> {
-        let config = host.config.load()?;
+        BackupContext::of(host.config.load()?, &host.state, volume)
+    }
+
+    pub fn of(
+        config: NodeConfig,
+        state: &StateDirectory,
+        volume: u64,
+    ) -> anyhow::Result<BackupContext<'_>> {
         let status = block_on(async { Ok(read_status(&config).await?) })?;
         let volume = ServedVolume::find(&config, &status, volume)?;
-        host.state.create()?;
-        Ok(BackupContext { config, status, volume, state: &host.state })
+        state.create()?;
+        Ok(BackupContext { config, status, volume, state })
     }
 
     pub fn node_account(&self) -> NodeAccount {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
+use holdfast_admin::pb;
 use holdfast_host::certificates::format_date;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,13 @@ pub struct CopySummary {
     pub missing: u64,
     /// A repair of the target has removed some of its data.
     pub is_damaged: bool,
+}
+
+impl From<CopySummary> for pb::BackupCopy {
+    fn from(copy: CopySummary) -> pb::BackupCopy {
+        let CopySummary { name, id, size_bytes, added_bytes, missing, is_damaged } = copy;
+        pb::BackupCopy { name, id, size_bytes, added_bytes, missing, is_damaged }
+    }
 }
 
 /// The name of a copy, such as `2026-12-24_18.00.00`, in UTC.

@@ -9,7 +9,7 @@ use rustix::fs::Advice;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::objects::open_beneath;
+use crate::tree::paths::open_beneath;
 
 /// Blocks are large and aligned, so that the checksums of a copy do not give its content away byte by byte.
 pub const BLOCK_BYTES: u64 = 4 << 20;

@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Stat, Timespec, Timestamps, UTIME_OMIT};
 use serde::{Deserialize, Serialize};
 
-use super::objects::{open_beneath, path_on_host};
+use crate::tree::paths::{open_beneath, path_on_host};
 
 /// Keeps the manifest below the size that a target accepts, even with the longest paths.
 pub const LISTED_MAX: usize = 10_000;

@@ -1,4 +1,4 @@
-//! Fetches one file or folder of a copy, for `holdfast restore`.
+//! Reads the copies of a volume's schedule for jobs: lists them, and fetches one file or folder for a restore.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -10,32 +10,63 @@ use holdfast_vfs::VolumePath;
 use holdfast_vfs::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
 
 use super::context::BackupContext;
+use super::copies::CopySummary;
+use super::manifest::Manifest;
 use super::restore::{announce, give_to_node};
 use super::source::open_scheduled;
 use super::{copies, distant_times};
-use crate::local_node::MaintenanceArguments;
+use crate::local_node::LocalHost;
 use crate::tree::streams::large_streams;
 
 /// Beside the entries of the image, under a name that clients cannot use at a volume's root.
 const SECOND_PASS: &str = STAGING_DIRECTORY;
 
+pub const GAP_WARNING: &str = "What the copy lacks will be missing from the restored files.";
+
+/// Oldest first.
+pub fn list_copies(host: &LocalHost, volume: u64) -> anyhow::Result<Vec<CopySummary>> {
+    open_scheduled(&BackupContext::of(host.config.clone(), &host.state, volume)?)?.copies()
+}
+
+/// True if the copy is damaged, or lacks something at or beneath `path`. Prints what that is.
+pub fn has_gaps(
+    host: &LocalHost,
+    volume: u64,
+    copy: Option<&str>,
+    path: &str,
+) -> anyhow::Result<bool> {
+    let context = BackupContext::of(host.config.clone(), &host.state, volume)?;
+    let reader = open_scheduled(&context)?;
+    let copy = copies::select(reader.copies()?, copy)?;
+    let manifest = reader.description(&copy)?.manifest;
+    let has_gaps = is_incomplete(&copy, &manifest, path);
+    if has_gaps {
+        announce(&copy, &manifest, path);
+    }
+    Ok(has_gaps)
+}
+
+fn is_incomplete(copy: &CopySummary, manifest: &Manifest, path: &str) -> bool {
+    copy.is_damaged || manifest.lacks_any_of(path)
+}
+
 /// Fills the empty directory `into` like the root of the volume, but only with `path` and the large streams of its files.
 /// Without `copy`, the newest one is used.
 pub fn fetch(
+    host: &LocalHost,
     volume: u64,
-    host: &MaintenanceArguments,
     copy: Option<&str>,
     path: &VolumePath,
-    is_confirmed: bool,
+    accepts_gaps: bool,
     into: &Path,
 ) -> CommandResult {
-    let context = BackupContext::open(host, volume)?;
+    let context = BackupContext::of(host.config.clone(), &host.state, volume)?;
     let reader = open_scheduled(&context)?;
     let copy = copies::select(reader.copies()?, copy)?;
     let manifest = reader.description(&copy)?.manifest;
     announce(&copy, &manifest, path.as_str());
-    if copy.is_damaged || manifest.lacks_any_of(path.as_str()) {
-        confirm("What the copy lacks will be missing from the restored files.", is_confirmed)?;
+    if is_incomplete(&copy, &manifest, path.as_str()) {
+        confirm(GAP_WARNING, accepts_gaps)?;
     }
     reader.fetch_paths(&copy, &[path.as_str().to_owned()], into)?;
 

@@ -2,17 +2,18 @@
 
 use anyhow::bail;
 use clap::Args;
+use holdfast_admin::pb;
 use holdfast_system::size::format_bytes;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::listing::{ListFormat, TableColumns};
 use serde_json::json;
 
 use super::context::BackupVolume;
-use super::copies::CopySummary;
 use super::gap::Gap;
-use super::source::{RecoveryArguments, open_scheduled};
+use super::source::RecoveryArguments;
+use crate::jobs::JobRunner;
 
-const COPY_COLUMNS: TableColumns<'static, CopySummary> = &[
+const COPY_COLUMNS: TableColumns<'static, pb::BackupCopy> = &[
     ("NAME", |copy| copy.name.clone()),
     ("SIZE", |copy| copy.size_bytes.map(format_bytes).unwrap_or_default()),
     ("ADDED", |copy| copy.added_bytes.map(format_bytes).unwrap_or_default()),
@@ -44,15 +45,29 @@ pub struct ListCopiesArguments {
 
 pub fn list(arguments: &ListCopiesArguments) -> CommandResult {
     let ListCopiesArguments { target, directory, recovery, format, volume } = arguments;
-    let reader = match target {
-        Some(target) => recovery.open(target, directory.as_deref(), &volume.host.state)?,
-        None => open_scheduled(&volume.open()?)?,
+    let copies = match target {
+        Some(target) => {
+            let copies =
+                recovery.open(target, directory.as_deref(), &volume.host.state)?.copies()?;
+            copies.into_iter().map(pb::BackupCopy::from).collect()
+        }
+        None => JobRunner::for_host(volume.host.load()?).list_backups(volume.volume)?,
     };
-    let copies = reader.copies()?;
     if copies.is_empty() && !format.is_json() {
         bail!("the target has no complete copy");
     }
-    format.print(&copies, |copy| json!(copy), COPY_COLUMNS, |copy| copy.name.clone());
+    let to_json = |copy: &pb::BackupCopy| {
+        let pb::BackupCopy { name, id, size_bytes, added_bytes, missing, is_damaged } = copy;
+        json!({
+            "name": name,
+            "id": id,
+            "size_bytes": size_bytes,
+            "added_bytes": added_bytes,
+            "missing": missing,
+            "is_damaged": is_damaged,
+        })
+    };
+    format.print(&copies, to_json, COPY_COLUMNS, |copy| copy.name.clone());
     Ok(())
 }
 

@@ -9,11 +9,10 @@ mod copies;
 mod deletion;
 mod digest;
 mod distant_times;
-mod fetch;
+pub(crate) mod fetch;
 mod gap;
 mod listing;
 mod manifest;
-mod objects;
 mod proof;
 mod recovery_key;
 mod restic;
@@ -26,6 +25,7 @@ mod source_tree;
 mod ssh;
 mod survey;
 mod target;
+mod volume_root;
 mod work_directory;
 
 use std::path::PathBuf;
@@ -35,7 +35,6 @@ use holdfast_terminal::CommandResult;
 use holdfast_terminal::listing::ListFormat;
 
 use self::context::BackupVolume;
-pub use self::fetch::fetch;
 use self::send::{authorization, lender, receiver};
 pub use self::settings::is_configured;
 use crate::volume_job::run_until_terminated;

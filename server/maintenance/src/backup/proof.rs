@@ -9,10 +9,10 @@ use holdfast_system::input::printable;
 
 use super::copies::CopySummary;
 use super::digest::{BLOCK_BYTES, Probe};
-use super::objects::open_beneath;
 use super::source_tree::SourceTree;
 use super::survey::SampledFile;
 use super::target::{CopyWriter, Damage};
+use crate::tree::paths::open_beneath;
 
 /// Returns how many files were compared.
 ///

@@ -25,13 +25,14 @@ use super::context::{BackupContext, BackupVolume};
 use super::copies::{self, CopySummary};
 use super::distant_times;
 use super::manifest::Manifest;
-use super::objects::{is_of_cluster, path_on_host};
 use super::recovery_key::read_secret;
 use super::source::RecoveryArguments;
 use super::target::CopyReader;
+use super::volume_root::is_of_cluster;
 use super::work_directory::WorkDirectory;
 use crate::local_node::connect;
 use crate::quota::limit_restored_directory;
+use crate::tree::paths::path_on_host;
 
 pub const LONG_ABOUT: &str = "Fill the empty volume of a new cluster from a copy.\n\n\
     Run this as root on the host that serves the volume, which must have neither files nor shares. The command fetches all \

@@ -18,11 +18,12 @@ use zeroize::Zeroizing;
 
 use super::address::TargetAddress;
 use super::context::BackupContext;
-use super::objects::{open_beneath, pinned_path, remove_entry};
 use super::recovery_key::check_recipient;
 use super::restic::options::ResticSettings;
 use super::ssh::{KEY_FILE, KNOWN_HOSTS_FILE};
 use super::work_directory::WorkDirectory;
+use crate::tree::paths::{open_beneath, pinned_path};
+use crate::tree::removal::remove_path;
 
 const SETTINGS_FILE: &str = "settings.json";
 /// Keeps two hosts of a shared volume from copying at once.
@@ -73,8 +74,7 @@ pub fn is_configured(volume: &Path) -> bool {
 /// Removes the settings of any release, whoever owns them.
 pub fn remove(volume: &Path) -> CommandResult {
     for directory in [BACKUP_TARGET_DIRECTORY, BACKUP_DIRECTORY] {
-        let path = volume.join(directory);
-        remove_entry(&path).map_err(|error| with_path(&path, &error))?;
+        remove_path(&volume.join(directory))?;
     }
     Ok(rustix::fs::syncfs(File::open(volume)?)?)
 }
@@ -138,7 +138,7 @@ impl SettingsDirectory {
             }
         }
         for name in names.iter().rev() {
-            remove_entry(&earlier.pinned_path().join(name))?;
+            remove_path(&earlier.pinned_path().join(name))?;
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, FileTimes};
 use std::io;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
@@ -20,10 +21,12 @@ use holdfast_vfs::{SnapshotAccess, VolumePath};
 use super::context::{BackupContext, now_micros};
 use super::gap::{Gap, GapCause, PATH_BYTES_MAX, is_within};
 use super::manifest::{Part, PartName};
-use super::objects::{open_beneath, path_on_host, pinned_path, remove_entry};
 use super::survey::{Depth, Survey, read_to_end, survey};
 use super::work_directory::WorkDirectory;
 use crate::quota::limit_of;
+use crate::restore::{PausedRefills, PausedRestores};
+use crate::tree::paths::{open_beneath, path_on_host, pinned_path};
+use crate::tree::removal::remove_entry;
 
 const CEPH_SNAPSHOT: &str = ".snap/holdfast-backup";
 
@@ -56,6 +59,8 @@ pub struct SourceTree {
     /// The root, the subvolumes, and the directories with a size limit, parents first.
     pub parts: Vec<Part>,
     pub survey: Survey,
+    /// Held while a volume without snapshots is read.
+    paused_refills: Option<PausedRefills>,
 }
 
 /// Deletes the snapshots that [`SourceTree::take`] has made, also in an interrupted run.
@@ -75,18 +80,19 @@ impl SourceTree {
         let configured = context.config.snapshots.get(&VolumeId(context.volume.id));
         let snapshots = configured
             .map_or(BTRFS_SNAPSHOT_DIRECTORY, |setting| setting.pattern.hidden_directory());
-        let paused_restores = context.volume.pause_restores()?;
+        let paused_restores = PausedRestores::wait_for(&context.volume)?;
         let mut tree = SourceTree {
             kind: TreeKind::of(volume)?,
             root: volume.clone(),
             taken_micros: now_micros(),
             parts: Vec::new(),
             survey: Survey::default(),
+            paused_refills: None,
         };
         match tree.kind {
             TreeKind::Btrfs => tree.snapshot_btrfs(volume, snapshots)?,
             TreeKind::CephFs => tree.snapshot_cephfs(volume)?,
-            TreeKind::Live => {}
+            TreeKind::Live => tree.paused_refills = Some(paused_restores.pause_refills()?),
         }
         drop(paused_restores);
         let shares: Vec<&pb::Share> =
@@ -227,8 +233,8 @@ fn remove(root: &File, path: &str) -> CommandResult {
     let remove = || {
         let directory = open_beneath(root, directory)?;
         let modified = directory.metadata()?.modified()?;
-        remove_entry(&path_on_host(&pinned_path(&directory), name))?;
-        directory.set_times(FileTimes::new().set_modified(modified))
+        remove_entry(directory.as_fd(), name)?;
+        anyhow::Ok(directory.set_times(FileTimes::new().set_modified(modified))?)
     };
     remove().map_err(|error| anyhow!("cannot leave /{} out of the copy: {error}", printable(path)))
 }

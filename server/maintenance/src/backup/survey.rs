@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use super::distant_times::{self, DistantTime};
 use super::gap::{Gap, GapCause, PATH_BYTES_MAX};
-use super::objects::{open_beneath, pinned_path};
+use crate::tree::paths::{open_beneath, pinned_path};
 
 const SAMPLE_FILES: usize = 100;
 

@@ -13,7 +13,7 @@ use holdfast_host::random::HostRandom;
 use holdfast_system::schedule;
 use holdfast_terminal::CommandResult;
 use holdfast_vfs::RestoreId;
-use holdfast_vfs::local::restore::{RestoreDirectory, open_directory, stat_entry};
+use holdfast_vfs::local::restore::{RestoreDirectory, RestorePhase, open_directory, stat_entry};
 use holdfast_vfs::name_rules::{RESTORES_DIRECTORY, STAGING_DIRECTORY};
 use rustix::fs::{AtFlags, Mode};
 use rustix::io::Errno;
@@ -41,6 +41,8 @@ pub struct JobRecord {
     pub path: String,
     /// Where the files come from, such as "snapshot @GMT-…".
     pub source: String,
+    /// The id of the job, if the maintenance service runs the restore.
+    pub job: Option<String>,
     /// Since the Unix epoch.
     pub began_at: Duration,
     /// The subvolumes in which the restore has a directory, too.
@@ -63,6 +65,7 @@ impl JobRecord {
             path_in_share,
             path,
             source,
+            job: None,
             began_at: HostClock.wall(),
             subvolumes: BTreeSet::new(),
             stream_prefix: HostRandom.next_u64() | 1 << 63,
@@ -117,6 +120,14 @@ impl Job {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => opened.map(Some).map_err(|error| in_path(&RestoreDirectory::path(id), error)),
         }
+    }
+
+    /// The restores of a volume that have their record.
+    pub fn all(root: BorrowedFd<'_>) -> anyhow::Result<Vec<Job>> {
+        RestoreDirectory::ids(root)?
+            .into_iter()
+            .filter_map(|id| Job::open(root, id).transpose())
+            .collect()
     }
 
     pub fn save(&self) -> CommandResult {
@@ -193,6 +204,16 @@ impl Job {
         self.record.counted_at = now;
         // The files must be able to expire on a volume that is too full for the record.
         if self.record.days_left == 0 { Ok(()) } else { self.save() }
+    }
+}
+
+/// Afterwards no node begins to move the files of the restore, unless one has begun already.
+pub fn abandon_unless_begun(directory: &RestoreDirectory) -> CommandResult {
+    match directory.change_phase(RestorePhase::Staging, RestorePhase::Abandoned) {
+        // Stable before the staged files are removed, or a node could move a part of them in.
+        Ok(()) => Ok(rustix::fs::fsync(directory)?),
+        Err(Errno::NOENT) => Ok(()),
+        Err(errno) => Err(errno.into()),
     }
 }
 

@@ -19,7 +19,8 @@ use rustix::io::Errno;
 use super::job::Job;
 use crate::tree::content::Owner;
 use crate::tree::copy::TreeCopier;
-use crate::tree::removal::{path_by_descriptor, remove_entry};
+use crate::tree::paths::path_by_descriptor;
+use crate::tree::removal::remove_entry;
 use crate::tree::streams::{StreamCopier, remove_copied_streams};
 use crate::tree::walk::{for_each_object, in_path, join, split_last};
 

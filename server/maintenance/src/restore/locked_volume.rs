@@ -1,25 +1,21 @@
 //! A volume on which this process alone restores, until the volume moves.
 
 use std::fs::File;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 
 use holdfast_host::config::NodeConfig;
 use holdfast_system::evictable_lock::EvictableLock;
 use holdfast_terminal::block_on;
 use holdfast_terminal::progress_poller::ProgressPoller;
-use holdfast_vfs::local::restore::open_directory;
-use holdfast_vfs::name_rules::{RESTORES_DIRECTORY, STAGING_DIRECTORY};
-use rustix::fs::{FlockOperation, Mode, OFlags};
+use holdfast_vfs::name_rules::RESTORES_DIRECTORY;
 use rustix::io::Errno;
 
 use super::limits::{LimitScope, ShareLimits};
+use super::locks::{RESTORE_LOCK, try_lock_storage};
 use crate::local_node::read_status;
 use crate::tree::content::Owner;
 use crate::tree::walk::in_path;
 use crate::volume_job::ServedVolume;
-
-/// In the directory of restores. Excludes the commands of other hosts, on storage that they share.
-const LOCK_FILE: &str = "lock";
 
 pub struct LockedVolume {
     pub config: NodeConfig,
@@ -54,15 +50,7 @@ impl LockedVolume {
             return Ok(None);
         };
         let root = OwnedFd::from(File::open(&volume.root)?);
-        let open = || {
-            let owner = Owner::of(open_directory(&root, STAGING_DIRECTORY)?)?;
-            let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let restores = owner.ensure_directory(&root, RESTORES_DIRECTORY)?;
-            let lock = rustix::fs::openat(restores, LOCK_FILE, flags, Mode::RUSR | Mode::WUSR)?;
-            owner.take(&lock)?;
-            rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)
-                .map(|()| (owner, lock))
-        };
+        let open = || try_lock_storage(root.as_fd(), RESTORE_LOCK);
         let limits = ShareLimits { config: config.clone(), volume: id, root: volume.root.clone() };
         let opened = match open() {
             Err(Errno::DQUOT) => limits.without(LimitScope::VolumeRoot, || Ok(open()))?,

@@ -1,17 +1,23 @@
 //! Finds a path that an administrator has typed, as a client would: in any case, and without following links.
 
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use anyhow::bail;
-use holdfast_proto::types::FoldedName;
+use holdfast_admin::pb;
+use holdfast_host::config::NodeConfig;
+use holdfast_proto::types::{FoldedName, VolumeId};
+use holdfast_vfs::VolumePath;
 use holdfast_vfs::local::restore::{ObjectMetadata, entry_names, open_directory, stat_entry};
-use holdfast_vfs::local::subvolumes::is_subvolume_root;
-use holdfast_vfs::name_rules::is_internal_directory;
+use holdfast_vfs::local::subvolumes::{is_on_btrfs, is_subvolume_root};
+use holdfast_vfs::name_rules::{
+    BTRFS_SNAPSHOT_DIRECTORY, CEPH_SNAPSHOT_DIRECTORY, is_internal_directory,
+};
 use holdfast_vfs::name_translation::to_storage_name;
 use rustix::fs::{FileType, Stat};
 use rustix::io::Errno;
 
 use crate::tree::walk::{in_path, join, shown};
+use crate::volume_job::ServedVolume;
 
 /// The names that belong to the server.
 pub struct HiddenNames {
@@ -20,6 +26,32 @@ pub struct HiddenNames {
 }
 
 impl HiddenNames {
+    pub fn of(config: &NodeConfig, volume: &ServedVolume) -> HiddenNames {
+        let settings = config.snapshots.get(&VolumeId(volume.id));
+        let default = is_on_btrfs(&volume.root).then_some(BTRFS_SNAPSHOT_DIRECTORY);
+        let configured = settings.map(|settings| settings.pattern.hidden_directory());
+        HiddenNames { snapshots: configured.or(default).map(str::to_owned) }
+    }
+
+    /// Opens the copy of the volume's root in a snapshot. The node can write any path into the log, so root accepts only one in the
+    /// directory of snapshots.
+    pub fn open_snapshot(
+        &self,
+        root: BorrowedFd<'_>,
+        snapshot: &pb::Snapshot,
+    ) -> anyhow::Result<OwnedFd> {
+        let path = VolumePath::parse(&snapshot.path)?;
+        let holds_snapshots =
+            |top: &str| top == CEPH_SNAPSHOT_DIRECTORY || Some(top) == self.snapshots.as_deref();
+        if !path.as_str().split_once('/').is_some_and(|(top, _)| holds_snapshots(top)) {
+            bail!(
+                "the snapshot is at {}, but this host's `snapshots` names another directory. Choose another snapshot",
+                shown(&snapshot.path)
+            );
+        }
+        open_directory(root, path.as_str()).map_err(|errno| in_path(path.as_str(), errno))
+    }
+
     /// True if the entry `name` of `directory`, which is at `path` on the volume or in a copy of it, belongs to the server.
     pub fn contains(&self, directory: BorrowedFd<'_>, path: &str, name: &str) -> bool {
         let holds_snapshots =
@@ -48,6 +80,9 @@ pub fn look_up(
     let mut directory = open_directory(root, "")?;
     let mut names = path.split('/').filter(|name| !name.is_empty()).peekable();
     while let Some(name) = names.next() {
+        if matches!(name, "." | "..") {
+            bail!("{} is no path on the volume: it must not contain \".\" or \"..\"", shown(path));
+        }
         if found.first_missing.is_some() {
             found.path = join(&found.path, name);
             continue;

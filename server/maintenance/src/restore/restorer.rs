@@ -1,11 +1,12 @@
 //! One restore from beginning to end.
 
+use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
 use holdfast_admin::pb;
-use holdfast_proto::types::VolumeId;
+use holdfast_host::config::NodeConfig;
 use holdfast_system::input::printable;
 use holdfast_system::size::format_bytes;
 use holdfast_terminal::plural::pluralize;
@@ -13,7 +14,7 @@ use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::byte_names::encode_name;
 use holdfast_vfs::local::restore::{RestoreDirectory, RestorePhase, open_directory};
 use holdfast_vfs::local::subvolumes;
-use holdfast_vfs::name_rules::{BTRFS_SNAPSHOT_DIRECTORY, MAX_NAME_BYTES, STAGING_DIRECTORY};
+use holdfast_vfs::name_rules::{MAX_NAME_BYTES, STAGING_DIRECTORY};
 use holdfast_vfs::{RestoreId, VolumePath};
 use rustix::io::Errno;
 
@@ -22,6 +23,7 @@ use super::job::{DAYS_KEPT, FETCHED_DIRECTORY, Job, JobRecord};
 use super::keeping::IMAGE_DIRECTORY;
 use super::limits::LimitScope;
 use super::locked_volume::LockedVolume;
+use super::locks::wait_for_live_backup;
 use super::lookup::{FoundPath, HiddenNames, look_up};
 use super::staging::Staging;
 use crate::local_node::connect;
@@ -30,6 +32,7 @@ use crate::tree::copy::TreeCopier;
 use crate::tree::removal::remove_entry;
 use crate::tree::streams::StreamCopier;
 use crate::tree::walk::{in_path, join, shown, split_last};
+use crate::volume_job::ServedVolume;
 
 /// A longer end of a name does not count as its extension.
 const EXTENSION_BYTES_MAX: usize = 32;
@@ -66,6 +69,66 @@ pub struct RestoreRequest<'r> {
     pub path: &'r str,
     pub source: RestoreSource<'r>,
     pub placement: Placement,
+    /// The id of the job, if the maintenance service runs the restore.
+    pub job: Option<&'r str>,
+}
+
+impl RestoreRequest<'_> {
+    /// The share, followed by the path in it.
+    pub fn subject(&self) -> String {
+        join(self.share, self.path_in_share).trim_end_matches('/').to_owned()
+    }
+
+    /// Finds the obstacles that show without copying anything. With `ignores_opens`, open files are none.
+    pub fn check(
+        &self,
+        config: &NodeConfig,
+        volume: &ServedVolume,
+        ignores_opens: bool,
+    ) -> CommandResult {
+        let root = File::open(&volume.root)?;
+        let hidden = HiddenNames::of(config, volume);
+        let present = look_up(root.as_fd(), self.path, &hidden)?;
+        if !ignores_opens {
+            self.ensure_unused(config, volume.id, &present)?;
+        }
+        if let RestoreSource::Snapshot(snapshot) = self.source {
+            self.find_source(hidden.open_snapshot(root.as_fd(), snapshot)?.as_fd(), &hidden)?;
+        }
+        Ok(())
+    }
+
+    fn ensure_unused(
+        &self,
+        config: &NodeConfig,
+        volume: u64,
+        present: &FoundPath,
+    ) -> CommandResult {
+        if self.placement != Placement::InPlace {
+            return Ok(());
+        }
+        let check = pb::CheckRestoreRequest { volume, path: present.path.clone() };
+        block_on(async { Ok(connect(config).await?.check_restore(check).await?) })
+    }
+
+    fn find_source(
+        &self,
+        image: BorrowedFd<'_>,
+        hidden: &HiddenNames,
+    ) -> anyhow::Result<FoundPath> {
+        let origin = printable(&self.source.describe());
+        let source =
+            look_up(image, self.path, hidden).map_err(|error| anyhow!("in {origin}, {error}"))?;
+        let is_missing = source.first_missing.is_some()
+            || open_directory(image, &source.path).is_ok_and(subvolumes::is_placeholder);
+        if is_missing {
+            bail!(
+                "{origin} has no {}. Check the path, or choose another one",
+                shown(&self.subject())
+            );
+        }
+        Ok(source)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,22 +142,19 @@ pub enum Placement {
 
 impl LockedVolume {
     /// Prints what was done.
-    pub fn restore(&self, request: &RestoreRequest<'_>) -> CommandResult {
+    pub(crate) fn restore(&self, request: &RestoreRequest<'_>) -> CommandResult {
         if let Err(error) = self.tidy() {
             eprintln!("warning: {error}");
         }
         let hidden = self.hidden_names();
         let unchanged = |error| anyhow!("no file was changed: {error}");
         let present = look_up(self.root.as_fd(), request.path, &hidden).map_err(unchanged)?;
-        if request.placement == Placement::InPlace {
-            let check =
-                pb::CheckRestoreRequest { volume: self.volume.id, path: present.path.clone() };
-            block_on(async { Ok(connect(&self.config).await?.check_restore(check).await?) })
-                .map_err(unchanged)?;
-        }
+        request.ensure_unused(&self.config, self.volume.id, &present).map_err(unchanged)?;
         let share = request.share.to_owned();
         let path_in_share = request.path_in_share.to_owned();
-        let record = JobRecord::new(share, path_in_share, present.path, request.source.describe());
+        let mut record =
+            JobRecord::new(share, path_in_share, present.path, request.source.describe());
+        record.job = request.job.map(str::to_owned);
         let create = || Job::create(self.root.as_fd(), self.owner, record);
         let mut job = self.limits.without(LimitScope::VolumeRoot, create).map_err(unchanged)?;
         let committed = self
@@ -146,12 +206,8 @@ impl LockedVolume {
         Ok(())
     }
 
-    fn hidden_names(&self) -> HiddenNames {
-        let settings = self.config.snapshots.get(&VolumeId(self.volume.id));
-        let default =
-            subvolumes::is_on_btrfs(&self.volume.root).then_some(BTRFS_SNAPSHOT_DIRECTORY);
-        let configured = settings.map(|settings| settings.pattern.hidden_directory());
-        HiddenNames { snapshots: configured.or(default).map(str::to_owned) }
+    pub(super) fn hidden_names(&self) -> HiddenNames {
+        HiddenNames::of(&self.config, &self.volume)
     }
 
     /// Leaves a complete and stable copy with its plan.
@@ -163,7 +219,7 @@ impl LockedVolume {
     ) -> anyhow::Result<StagedFiles> {
         let root = self.root.as_fd();
         let image = self.open_image(&request.source, job)?;
-        let source = find_source(image.as_fd(), request.path, hidden, &job.record)?;
+        let source = request.find_source(image.as_fd(), hidden)?;
         let mut destination = look_up(root, &source.path, hidden)?;
         let mut new_name = None;
         if request.placement != Placement::InPlace {
@@ -177,6 +233,9 @@ impl LockedVolume {
             FixedDirectories::find((root, &self.volume.root), &destination.path, &shares, hidden)
         };
         let fixed = destination.is_directory.then(find_fixed).transpose()?;
+        if fixed.as_ref().is_some_and(|fixed| fixed.contains(&destination.path)) {
+            wait_for_live_backup(root)?;
+        }
         self.limits.lift(LimitScope::Around(&job.record.path))?;
         let mut staging = Staging { root, image: image.as_fd(), hidden, job, copier };
         let plan = match fixed.filter(|fixed| fixed.contains(&destination.path)) {
@@ -203,7 +262,9 @@ impl LockedVolume {
 
     fn open_image(&self, source: &RestoreSource<'_>, job: &Job) -> anyhow::Result<OwnedFd> {
         let path = match source {
-            RestoreSource::Snapshot(snapshot) => snapshot.path.clone(),
+            RestoreSource::Snapshot(snapshot) => {
+                return self.hidden_names().open_snapshot(self.root.as_fd(), snapshot);
+            }
             RestoreSource::Replaced(id) => join(&RestoreDirectory::path(*id), IMAGE_DIRECTORY),
             RestoreSource::Backup { fetch, .. } => {
                 let path = join(&RestoreDirectory::path(job.id), FETCHED_DIRECTORY);
@@ -302,26 +363,6 @@ struct StagedFiles {
     file_count: u64,
     /// The name of a copy that is not in the original's place.
     new_name: Option<String>,
-}
-
-fn find_source(
-    image: BorrowedFd<'_>,
-    path: &str,
-    hidden: &HiddenNames,
-    record: &JobRecord,
-) -> anyhow::Result<FoundPath> {
-    let source = look_up(image, path, hidden)
-        .map_err(|error| anyhow!("in {}, {error}", printable(&record.source)))?;
-    let is_missing = source.first_missing.is_some()
-        || open_directory(image, &source.path).is_ok_and(subvolumes::is_placeholder);
-    if is_missing {
-        bail!(
-            "{} has no {}. Check the path, or choose another one",
-            printable(&record.source),
-            shown(&record.subject())
-        );
-    }
-    Ok(source)
 }
 
 /// "plan (restored).txt", then "plan (restored 2).txt". Without a name, "Restored".

@@ -3,6 +3,7 @@
 //! The service is a separate process, so that it can report the end of its node, and so that the node needs no root.
 
 mod backup;
+mod jobs;
 mod message;
 mod notifier;
 mod restores;
@@ -28,7 +29,8 @@ use crate::scrub::{self, ScrubScheduler};
 use crate::state_directory::StateDirectory;
 
 const SERVE_HELP: &str = "Send notifications, and run the scheduled scrubs and backups.\n\n\
-    Runs as root beside `holdfast serve`; the package starts it as holdfast-maintenance.service. Its settings are in the \
+    Runs as root beside `holdfast serve`; the package starts it as holdfast-maintenance.service. It also carries out \
+    the restores and measurements that other hosts and the console ask for. Its settings are in the \
     section [maintenance], and a change takes effect without a restart. Give all hosts the same ones: they agree on \
     which of them sends a message. See docs/notifications.md, docs/scrubs.md and docs/offsite-backup.md.";
 
@@ -41,6 +43,9 @@ pub enum MaintenanceCommand {
     Serve(MaintenanceArguments),
     /// Send a test message from this host, in each way that `[maintenance]` names
     TestNotification(MaintenanceArguments),
+    /// What the service runs for each job of its node
+    #[command(hide = true)]
+    Job(MaintenanceArguments),
 }
 
 pub fn run(command: MaintenanceCommand) -> CommandResult {
@@ -49,6 +54,7 @@ pub fn run(command: MaintenanceCommand) -> CommandResult {
             log_to_stderr();
             block_on(serve(&arguments.config.path()?, &arguments.state))
         }
+        MaintenanceCommand::Job(arguments) => crate::jobs::run_for_service(arguments),
         MaintenanceCommand::TestNotification(arguments) => {
             block_on(test_notification(&arguments.config.path()?, &arguments.state))
         }
@@ -67,6 +73,7 @@ fn load_config(file: &Path) -> anyhow::Result<NodeConfig> {
 async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
     let mut config = load_config(file)?;
     state.create()?;
+    jobs::spawn_taker(file, &config, state)?;
     let mut notifier = Notifier::resume(state);
     let mut scheduler = ScrubScheduler::default();
     let mut backups = BackupScheduler::default();
@@ -81,7 +88,8 @@ async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
         let copied = status.as_ref().map_or(Ok(()), |it| backups.poll(file, &config, state, it));
         let tidied = status.as_ref().map_or(Ok(()), |status| restores.poll(file, &config, status));
         let has_joined = status.is_ok_and(|status| !status.nodes.is_empty());
-        let reported = if has_joined { report(&config, state, &notifier).await } else { Ok(()) };
+        let reported =
+            if has_joined { report(&config, state, &notifier, &restores).await } else { Ok(()) };
 
         let errors =
             [reloaded, scheduled, copied, tidied, reported].into_iter().filter_map(Result::err);
@@ -99,12 +107,14 @@ async fn report(
     config: &NodeConfig,
     state: &StateDirectory,
     notifier: &Notifier<'_>,
+    restores: &RestoreTidier,
 ) -> CommandResult {
     let report = pb::MaintenanceReport {
         notifier: config.maintenance.notifies().then(|| notifier.candidacy()),
         scrubs: state.scrubs().into_vec(),
         scrub_schedules: scrub::schedules(config, state)?,
         backups: state.backups(),
+        restore_failures: restores.failures.clone(),
         is_without_service: false,
     };
     let reported = async { connect(config).await?.report_maintenance(report).await };

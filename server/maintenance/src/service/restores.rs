@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -19,12 +19,16 @@ use crate::restore::needs_tidying;
 use crate::volume_job::served_epoch;
 
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
+/// The report travels with every contact between two nodes. The service's log has the whole text.
+const FAILURE_CHARS_MAX: usize = 500;
 
 #[derive(Default)]
 pub(super) struct RestoreTidier {
     running: BTreeMap<u64, JoinHandle<CommandResult>>,
     /// On the boot clock, by volume.
     paused_until: BTreeMap<u64, Duration>,
+    /// Why the latest tidying of each volume has failed, for the status.
+    pub failures: BTreeMap<u64, String>,
 }
 
 impl RestoreTidier {
@@ -35,13 +39,17 @@ impl RestoreTidier {
         status: &pb::StatusReply,
     ) -> CommandResult {
         for (id, thread) in self.running.extract_if(.., |_, thread| thread.is_finished()) {
-            if let Err(error) =
+            let Err(error) =
                 thread.join().unwrap_or_else(|_| Err(anyhow!("a thread has panicked")))
-            {
-                self.paused_until.insert(id, HostClock.boot() + PAUSE_AFTER_FAILURE);
-                bail!("cannot tidy the restores of volume {id}: {error}");
-            }
+            else {
+                self.failures.remove(&id);
+                continue;
+            };
+            self.paused_until.insert(id, HostClock.boot() + PAUSE_AFTER_FAILURE);
+            self.failures.insert(id, error.to_string().chars().take(FAILURE_CHARS_MAX).collect());
         }
+        // The next owner's result counts.
+        self.failures.retain(|id, _| served_epoch(config, status, *id).is_some());
         // Only root restores.
         if status.nodes.is_empty() || !rustix::process::geteuid().is_root() {
             return Ok(());
@@ -73,8 +81,15 @@ impl RestoreTidier {
 /// Runs in a thread, because the volume's storage may hang.
 fn tidy(volume: &Path, mut command: Command) -> CommandResult {
     // The command names a record that cannot be read, and tidies the others.
-    if needs_tidying(volume).unwrap_or(true) && !command.status()?.success() {
-        bail!("the lines before this one say why");
+    if !needs_tidying(volume).unwrap_or(true) {
+        return Ok(());
     }
-    Ok(())
+    let output = command.stdout(Stdio::inherit()).output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    eprint!("{errors}");
+    match errors.split_once("holdfast: ") {
+        _ if output.status.success() => Ok(()),
+        Some((_, error)) => bail!("{}", error.trim_end().replace('\n', "; ")),
+        None => bail!("`holdfast replaced tidy` has ended with {}", output.status),
+    }
 }

@@ -20,7 +20,7 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
 
 use super::content::{copy_file, copy_storage_flags};
-use super::removal::path_by_descriptor;
+use super::paths::path_by_descriptor;
 use super::streams::StreamCopier;
 use super::walk::{Entry, Visitor, shown, split_last, walk};
 

@@ -1,19 +1,21 @@
 //! Removes a tree of any depth, with its subvolumes and immutable files.
 
-use std::ffi::OsStr;
+use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
 
+use anyhow::Context;
+use holdfast_system::files::with_path;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::progress_poller::ProgressPoller;
-use holdfast_vfs::byte_names::encode_name;
+use holdfast_vfs::byte_names::{decode_name, encode_name};
 use holdfast_vfs::local::restore::stat_entry;
 use holdfast_vfs::local::subvolumes;
 use rustix::fs::{AtFlags, FileType, IFlags};
 use rustix::io::Errno;
 
+use super::paths::path_by_descriptor;
 use super::walk::{Entry, Visitor, in_path, walk};
 
 /// Succeeds if there is no such entry.
@@ -22,6 +24,13 @@ pub fn remove_entry(parent: BorrowedFd<'_>, name: &str) -> CommandResult {
         return Ok(());
     }
     walk(&mut Remover(ProgressPoller::without_limit()), (parent, name), name, &())
+}
+
+/// Like [`remove_entry`], for an entry in a directory that no client can replace.
+pub fn remove_path(path: &Path) -> CommandResult {
+    let (parent, name) = path.parent().zip(path.file_name()).context("the path names no entry")?;
+    let parent = File::open(parent).map_err(|error| with_path(parent, &error))?;
+    remove_entry(parent.as_fd(), &decode_name(name.as_encoded_bytes()))
 }
 
 struct Remover(ProgressPoller);
@@ -55,12 +64,6 @@ impl Visitor for Remover {
     fn leave(&mut self, entry: &Entry<'_>, (): ()) -> io::Result<()> {
         Ok(rustix::fs::unlinkat(entry.parent, &*encode_name(entry.name), AtFlags::REMOVEDIR)?)
     }
-}
-
-/// A short path to an entry, however deep its directory lies.
-pub fn path_by_descriptor(directory: BorrowedFd<'_>, name: &str) -> PathBuf {
-    let name = OsStr::from_bytes(&encode_name(name)).to_owned();
-    Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(name)
 }
 
 fn make_mutable(object: &OwnedFd) -> Result<(), Errno> {

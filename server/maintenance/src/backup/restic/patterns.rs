@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::backup::objects::path_on_host;
+use crate::tree::paths::path_on_host;
 
 /// Each pattern matches its path below `root`. restic trims the lines, and expands variables in them.
 pub fn pattern_file<'a>(root: &Path, paths: impl IntoIterator<Item = &'a String>) -> Vec<u8> {

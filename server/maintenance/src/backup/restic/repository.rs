@@ -20,8 +20,9 @@ use super::patterns::pattern_file;
 use super::program::{Restic, follow};
 use crate::backup::copies::{CopySummary, is_copy_name};
 use crate::backup::manifest::{Description, Manifest};
-use crate::backup::objects::{empty_volume, path_on_host};
 use crate::backup::target::CopyReader;
+use crate::backup::volume_root::empty_volume;
+use crate::tree::paths::path_on_host;
 
 /// The host of all snapshots, whichever server makes them.
 pub const HOST: &str = "holdfast";

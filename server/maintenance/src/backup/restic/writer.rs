@@ -21,10 +21,10 @@ use crate::backup::copies::{self, CopySummary, copy_name};
 use crate::backup::digest::{FileDigest, Probe, digests};
 use crate::backup::gap::{Gap, GapCause};
 use crate::backup::manifest::Description;
-use crate::backup::objects::remove_entry;
 use crate::backup::settings::{BackupSettings, SettingsDirectory};
 use crate::backup::source_tree::{SourceTree, TreeKind};
 use crate::backup::target::{CopyReader, CopyWriter, Damage};
+use crate::tree::removal::remove_path;
 
 /// A proof fetches so much in files, and as much again in pack files of any copy, which covers the larger files.
 const PROOF_BYTES: u64 = 256 << 20;
@@ -201,7 +201,7 @@ impl CopyWriter for ResticWriter<'_> {
     fn prepare(&mut self, is_full: bool) -> CommandResult {
         self.is_full = is_full;
         self.snapshots = self.repository.snapshots()?;
-        remove_entry(&self.scratch)?;
+        remove_path(&self.scratch)?;
         if self.settings.refuses_deletions {
             return Ok(());
         }
@@ -283,7 +283,7 @@ impl CopyWriter for ResticWriter<'_> {
             return Ok(Vec::new());
         }
         let digests = self.fetch_sample(copy, probes);
-        remove_entry(&self.scratch)?;
+        remove_path(&self.scratch)?;
         digests
     }
 

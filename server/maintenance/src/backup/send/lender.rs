@@ -19,7 +19,7 @@ use super::archive::{Archive, FILES, MANIFEST_FILE, SETTINGS_FILE};
 use super::receiver::read_input;
 use super::stream::send_command;
 use crate::backup::copies::is_copy_name;
-use crate::backup::objects::{open_beneath, path_on_host, pinned_path};
+use crate::tree::paths::{open_beneath, path_on_host, pinned_path};
 
 /// The options with which tar keeps all that clients see.
 pub const TAR_OPTIONS: [&str; 4] =

@@ -18,9 +18,9 @@ use super::receiver::{COPIES, REFUSAL};
 use super::stream::{UNFINISHED, publish, start_receiving};
 use crate::backup::copies::{CopySummary, is_copy_name};
 use crate::backup::manifest::{Description, Manifest, Part};
-use crate::backup::objects::{empty_volume, is_of_cluster};
 use crate::backup::ssh::{self, RemoteHost};
 use crate::backup::target::CopyReader;
+use crate::backup::volume_root::{empty_volume, is_of_cluster};
 use crate::state_directory::StateDirectory;
 use crate::tree::copy::copy_content;
 

@@ -23,12 +23,12 @@ use crate::backup::copies::CopySummary;
 use crate::backup::digest::{FileDigest, Probe};
 use crate::backup::gap::Gap;
 use crate::backup::manifest::{Description, Part, PartName};
-use crate::backup::objects::{open_beneath, pinned_path};
 use crate::backup::settings::SettingsDirectory;
 use crate::backup::source_tree::{SourceTree, TreeKind};
 use crate::backup::ssh::RemoteHost;
 use crate::backup::target::CopyWriter;
 use crate::backup::work_directory::WorkDirectory;
+use crate::tree::paths::{open_beneath, pinned_path};
 
 const SEND: &str = "btrfs send";
 

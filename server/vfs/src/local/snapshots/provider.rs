@@ -15,13 +15,12 @@ use super::{VolumeSnapshots, btrfs};
 use crate::local::btrfs_ioctl::SUBVOLUME_INODE;
 use crate::local::errno::os_error;
 use crate::local::volume::{BTRFS_MAGIC, DIRECTORY_MODE, VolumeState, has_file_system_type};
+use crate::name_rules::CEPH_SNAPSHOT_DIRECTORY;
 use crate::{
     IoIssuer, OmittedSubvolume, SnapshotAccess, SnapshotError, SnapshotPattern, SnapshotProgram,
     SnapshotProvider, VolumePath,
 };
 
-/// A directory that is created here is a snapshot of CephFS.
-const CEPH_DIRECTORY: &str = ".snap";
 const NEEDS_SECONDS: SnapshotError = SnapshotError::Pattern("its time needs %H, %M and %S");
 
 #[derive(Clone, Debug)]
@@ -67,7 +66,7 @@ pub(in crate::local) fn provider_for(
         SnapshotMethod::Btrfs | SnapshotMethod::CephFs if !pattern.ends_with_time() => {
             Err(SnapshotError::Pattern("its last component must be the time"))
         }
-        SnapshotMethod::CephFs if pattern.directory().as_str() != CEPH_DIRECTORY => {
+        SnapshotMethod::CephFs if pattern.directory().as_str() != CEPH_SNAPSHOT_DIRECTORY => {
             Err(SnapshotError::Pattern("on CephFS its directory must be .snap"))
         }
         _ => Ok(Arc::new(LocalProvider { method, snapshots })),
