@@ -76,7 +76,7 @@ fn the_directory_of_a_share_is_judged_for_the_nodes_user() {
     give_volume_to(&host, NODE_USER);
     host.start();
     host.wait_for_status(", serving,");
-    let advice = assert_success(host.run("share add projects"));
+    let advice = assert_success(host.run("share add projects --path /"));
     assert!(!advice.contains("chown"), "{advice}");
     assert!(!doctor(&host).contains("permissions"));
 
@@ -85,7 +85,7 @@ fn the_directory_of_a_share_is_judged_for_the_nodes_user() {
     let is_failure =
         |line: &str| line.starts_with("FAIL") && line.contains("share projects: permissions");
     assert!(report.lines().any(is_failure), "{report}");
-    let warning = String::from_utf8(host.run("share add plans").stderr).unwrap();
+    let warning = String::from_utf8(host.run("share add plans --path /").stderr).unwrap();
     assert!(warning.contains("no client can add files"), "{warning}");
 }
 

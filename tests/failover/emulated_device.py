@@ -64,7 +64,7 @@ def a_standby_is_healthy(cluster):
     standby = owner % len(NODES) + 1
     check("is a standby" in holdfast(cluster, "status", "--check", node=standby), "the standby is not healthy")
     check(f"served by node {owner}" in cluster.status(standby), "the status does not name the owner")
-    holdfast(cluster, "share", "add", "from-standby", node=standby)
+    holdfast(cluster, "share", "add", "from-standby", "--path", "from-standby", "--create-directory", node=standby)
 
 
 def a_command_moves_the_volume(cluster):

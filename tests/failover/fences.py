@@ -71,7 +71,7 @@ class TwoVolumes(Pair):
         )
         command.chmod(0o755)
         super().__enter__()
-        holdfast("share", "add", "second", "--volume", "2", "--node-dir", self.node_dir(1))
+        holdfast("share", "add", "second", "--path=", "--volume", "2", "--node-dir", self.node_dir(1))
         return self
 
     def text(self, node):
@@ -308,7 +308,7 @@ def main():
         no_opens = re.compile(r"^opens +0$", re.MULTILINE)
         until("the share is not in use", lambda: no_opens.search(cluster.status(1)))
         holdfast("share", "remove", cluster.share, *where)
-        holdfast("share", "add", cluster.share, "--fencing", "timed", *where)
+        holdfast("share", "add", cluster.share, "--path=", "--fencing", "timed", *where)
         mixed = subprocess.run(
             [binary(), "share", "add", "other", *where], check=False, capture_output=True, text=True, timeout=30
         )

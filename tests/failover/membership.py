@@ -174,7 +174,7 @@ class Pair:
         for node in self.storage:
             self.wait_until_serves(node)
         whom = ("--node-dir", self.node_dir(1))
-        holdfast("share", "add", self.share, *whom)
+        holdfast("share", "add", self.share, "--path=", *whom)
         holdfast("user", "add", self.user, *whom, said=self.password + "\n")
         return self
 

@@ -156,7 +156,7 @@ class Day:
     def use_it(self):
         first = self.site.hosts[1]
         by("setup.md", first, "holdfast user add jane", "secret\n")
-        by("setup.md", first, "holdfast share add projects")
+        by("setup.md", first, "holdfast share add projects --path /")
         by("setup.md", first, "holdfast address add 192.0.2.10")
         self.write()
 

@@ -211,7 +211,7 @@ def check_example_of_drill(page, report):
 def use_and_drill(site):
     first = site.hosts[1]
     by(PAGE, first, "holdfast user add jane", "secret\n")
-    by(PAGE, first, "holdfast share add projects")
+    by(PAGE, first, "holdfast share add projects --path /")
     by(PAGE, first, f"holdfast address add {FLOATING}")
     (site.scratch / "plan.txt").write_text("the plan")
     until("a client writes", lambda: site.smbclient("put plan.txt", FLOATING, check=False).returncode == 0)

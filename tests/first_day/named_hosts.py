@@ -65,7 +65,7 @@ def set_up_by_names(site):
     for host in site.hosts.values():
         assert NETWORK not in host.file(CONFIGURATION).read_text()
     wait_for_cluster(site)
-    first.run("holdfast user add jane && holdfast share add projects", "secret\n")
+    first.run("holdfast user add jane && holdfast share add projects --path=", "secret\n")
     said("setup and join keep the names")
 
 

@@ -43,7 +43,7 @@ def start_cluster(site):
     for host in hosts:
         host.service.wait()
     first.run("holdfast user add jane", "secret\n")
-    first.run("holdfast share add projects")
+    first.run("holdfast share add projects --path=")
     return hosts
 
 

@@ -44,7 +44,8 @@ def begin_older(hosts):
         line = f"holdfast cluster init --token --config {CONFIGURATION}"
         until("a node has its certificate", lambda: host.run(line, token, check=False).returncode == 0)  # noqa: B023
         host.start()
-    for line, answer in (("user add jane", "secret\n"), ("share add projects", None), (f"address add {NETWORK}.10", None)):
+    share = "share add projects --path="
+    for line, answer in (("user add jane", "secret\n"), (share, None), (f"address add {NETWORK}.10", None)):
         command = f"holdfast {line} --config {CONFIGURATION}"
         until(line, lambda: host.run(command, answer, check=False).returncode == 0)  # noqa: B023
 

@@ -72,7 +72,7 @@ def add_user_and_share(hosts):
     for host in hosts:
         host.service.wait(HEALTH_LIMIT)
     by("setup.md", first, "holdfast user add jane", f"{PASSWORD}\n")
-    by("setup.md", first, "holdfast share add projects")
+    by("setup.md", first, "holdfast share add projects --path /")
     await_health(hosts)
     said("three nodes serve")
 

@@ -91,7 +91,7 @@ def start_cluster(site: LabSite, storage: CephFsStorage | NfsStorage, logs: path
         storage.attach(host)
     said("three hosts have mounted the storage")
     bootstrap_cluster(hosts, start_services)
-    hosts[0].run("holdfast share add plain --not-continuously-available")
+    hosts[0].run("holdfast share add plain --path= --not-continuously-available")
     return hosts
 
 

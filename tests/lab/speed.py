@@ -90,7 +90,7 @@ def compare(hosts: list[LabHost], measurement: str) -> str:
 def measure_speed(lab: CephFsLab) -> Iterator[tuple[str, str]]:
     """The name and the figures of each workload."""
     require({"smbd": "samba"})
-    lab.hosts[0].run(f"holdfast share add {SHARE} --not-continuously-available")
+    lab.hosts[0].run(f"holdfast share add {SHARE} --path= --not-continuously-available")
     for host in lab.hosts:
         start_samba(host)
     for workload in WORKLOADS:

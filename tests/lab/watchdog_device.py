@@ -88,9 +88,8 @@ def run_storage_host(node):
             process = subprocess.Popen([binary(), "serve"], stdout=log, stderr=log)
         # The arbiter cannot do this, because it has no volume.
         if node == 1:
-            until(
-                "there is a share", lambda: not run(binary(), "share", "add", "projects", check=False).returncode, LIMIT
-            )
+            add = (binary(), "share", "add", "projects", "--path=")
+            until("there is a share", lambda add=add: not run(*add, check=False).returncode, LIMIT)
         until("the node is to get a signal", (SHARED / "signal").exists, 3600)
         process.send_signal(signal.Signals[(SHARED / "signal").read_text()])
         (SHARED / "signal").unlink()

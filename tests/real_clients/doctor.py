@@ -106,7 +106,7 @@ def a_node_with_another_tree(cluster):
         must(time.monotonic() < deadline, "the volume gets its mark")
         time.sleep(0.1)
     shutil.copy2(mark, elsewhere / ".holdfast")
-    add = ["share", "add", "planted", "--node-dir", cluster.node_dir(1)]
+    add = ["share", "add", "planted", "--path=", "--node-dir", cluster.node_dir(1)]
     before = move_volume(cluster, 2, elsewhere)
     status, checks, verdict = whole(settings(cluster, 1))
     tree, availability = checks["volume 1: one tree"], checks["volume 1: availability"]

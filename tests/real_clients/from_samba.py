@@ -164,6 +164,7 @@ def compare(home):
     run("umount", "/etc/passwd", "/etc/group")
     with DevCluster() as cluster:
         run("cp", "-a", *volume.iterdir(), volume_of(cluster))
+        run(binary(), "share", "remove", cluster.share, "--node-dir", cluster.node_dir(1))
         run(*documented("apply", {}), "--yes", "--node-dir", cluster.node_dir(1), cwd=home)
         found = probe(cluster.port)
         owners = new_owners(volume_of(cluster))

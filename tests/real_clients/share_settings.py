@@ -30,7 +30,8 @@ def client(cluster, share, user="jane", node=1):
 def add_share(cluster, name, *options):
     directory = volume_of(cluster) / name
     directory.mkdir(exist_ok=True)
-    holdfast(cluster, "share", "add", name, "--path", name, *options)
+    # The share of `dev` is the whole volume.
+    holdfast(cluster, "share", "add", name, "--path", name, "--allow-overlap", *options)
     return directory
 
 

@@ -158,7 +158,7 @@ def rights_to_a_share(cluster):
 
     client, jane = Smbclient(cluster, 2, "sign"), "jane%secret"
     holdfast("user", "add", "jane", stdin="secret\n")
-    holdfast("share", "add", "plans", "--hide-unreadable")
+    holdfast("share", "add", "plans", "--path=", "--hide-unreadable")
     for name, mode in (("open.txt", 0o644), ("closed.txt", 0o600)):
         made = cluster.dir / "cluster" / "volume" / name
         made.write_text(name)

@@ -58,7 +58,7 @@ def random_histories_pass_on_both_kinds_of_share(cluster):
 
 
 def random_histories_pass_beside_a_scale_out_share(cluster):
-    holdfast(cluster, "share", "add", "vms", "--scale-out")
+    holdfast(cluster, "share", "add", "vms", "--path=", "--scale-out")
     options = ["--second-share", "vms", "--mode", "stepwise", "--seed", "1", "--histories", "6"]
     output = finish(start(cluster, *options, "--jobs", "2"), 0, NOT_DECIDED)
     check(re.search(r": [1-9]\d* histories passed", output), output)
@@ -132,7 +132,8 @@ def clients_reclaim_their_opens_when_a_node_is_killed(cluster):
 
 def main():
     with DevCluster() as cluster:
-        add = ["share", "add", ORDINARY_SHARE, "--not-continuously-available", "--node-dir", cluster.node_dir(1)]
+        add = ["share", "add", ORDINARY_SHARE, "--path=", "--not-continuously-available"]
+        add += ["--node-dir", cluster.node_dir(1)]
         subprocess.run([binary(), *add], check=True, stdout=subprocess.DEVNULL)
         tests = [
             saved_dialogues_pass,

@@ -259,7 +259,7 @@ def samba_agrees(cluster, port):
 
 
 def a_scale_out_share_moves_from_a_drained_node(cluster, port):
-    holdfast(cluster, "share", "add", "vms", "--scale-out", node=2)
+    holdfast(cluster, "share", "add", "vms", "--path=", "--scale-out", node=2)
     client = Client(cluster, port, 2)
     for share, address, expected in (
         ("unknown", cluster.address(3), ERROR_INVALID_STATE),

@@ -97,8 +97,9 @@ class Cluster:
         self.await_verdict(self.nodes, "OK")
 
     def add_share(self, *options: str, name: str = SHARE) -> None:
-        """Also adds the user of all clients."""
+        """Without `--path`, the share is the whole volume. Also adds the user of all clients."""
         node = self.nodes[0]
+        options = options if "--path" in options else ("--path=", *options)
         self.administer(node, "user", "add", USER, input=f"{PASSWORD}\n")
         until("the share is added", lambda: self.run(node, "share", "add", name, *options).returncode == 0)
 

@@ -17,7 +17,9 @@ NODE = 1
 SHARE = "data"
 # The smallest size that mkfs.xfs accepts. The image is sparse.
 IMAGE_BYTES = 300 << 20
-# With these options, a share on btrfs is a subvolume.
+# A share in a plain directory, also on btrfs. `create_with_share` makes that directory.
+IN_DIRECTORY = ("--path", "data")
+# With these options, a share on btrfs is a subvolume with a quota.
 IN_SUBVOLUME = ("--path", "data", "--create-directory", "--size-limit", "100MiB")
 
 
@@ -45,8 +47,17 @@ class LoopNode:
         return self
 
     def create_with_share(self, *share_options: str) -> Self:
-        self.create().cluster.add_share(*share_options, name=SHARE)
+        self.create()
+        if share_options[:2] == IN_DIRECTORY and "--create-directory" not in share_options:
+            self.make_directory("data")
+        self.cluster.add_share(*share_options, name=SHARE)
         return self
+
+    def make_directory(self, path: str) -> None:
+        """A plain directory of the node's user. On btrfs, `share add` would make a subvolume."""
+        owner = self.volume.stat()
+        (self.volume / path).mkdir(exist_ok=True)
+        os.chown(self.volume / path, owner.st_uid, owner.st_gid)
 
     def command(self, *words, **options) -> str:
         return self.cluster.administer(NODE, *words, **options).stdout

@@ -35,7 +35,8 @@ def backup(new_loop_node, program, tmp_path_factory, request):
 
 def test_a_new_cluster_gets_all_files_users_and_limits(new_loop_node, backup):
     old = backup.node
-    old.command("share", "add", "plain", "--path", "plain", "--create-directory")
+    old.make_directory("plain")
+    old.command("share", "add", "plain", "--path", "plain")
     old.command("share", "add", "odd", "--path", ODD_PATH, "--create-directory", "--size-limit", "50MiB")
     shares = ("data", "plain", "odd")
     for share in shares:

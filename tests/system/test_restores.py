@@ -12,7 +12,7 @@ from smbprotocol.change_notify import FileAction
 from .backups import ResticBackup
 from .cluster import USER
 from .file_changes import PLAIN, create_tree, describe_tree, differences, encrypt_tree, list_directory, open_file
-from .loop_node import IN_SUBVOLUME, NODE, SHARE, LoopNode
+from .loop_node import IN_DIRECTORY, IN_SUBVOLUME, NODE, SHARE, LoopNode
 from .processes import run
 from .restores import (
     DIRECTORY,
@@ -59,7 +59,7 @@ def create_as_ordinary_user(node: LoopNode) -> LoopNode:
 
 LAYOUTS = {
     "btrfs-ordinary-user": lambda new: create_as_ordinary_user(new("btrfs")),
-    "btrfs-directory": lambda new: new("btrfs").create_with_share(*IN_SUBVOLUME[:3]),
+    "btrfs-directory": lambda new: new("btrfs").create_with_share(*IN_DIRECTORY),
     "btrfs-volume": lambda new: new("btrfs").create_with_share(),
     "xfs-project": lambda new: create_on_xfs(new("xfs"), *IN_SUBVOLUME),
 }

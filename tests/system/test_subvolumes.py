@@ -21,7 +21,7 @@ from .file_changes import (
     open_file,
     set_info,
 )
-from .loop_node import IN_SUBVOLUME, NODE
+from .loop_node import IN_DIRECTORY, IN_SUBVOLUME, NODE
 from .processes import run
 from .restores import undo
 
@@ -92,7 +92,7 @@ def test_a_client_can_remove_a_subvolume_in_its_share(node):
     assert not (node.volume / "data/nested").exists()
 
 
-@pytest.mark.parametrize("share", [IN_SUBVOLUME, IN_SUBVOLUME[:3], ()], ids=["subvolume", "directory", "volume"])
+@pytest.mark.parametrize("share", [IN_SUBVOLUME, IN_DIRECTORY, ()], ids=["subvolume", "directory", "volume"])
 def test_an_overwritten_share_is_restored_from_a_snapshot(new_loop_node, share):
     node = new_loop_node("btrfs").create_with_share(*share)
     client = node.client()

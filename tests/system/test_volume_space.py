@@ -16,7 +16,7 @@ import pytest
 
 from .backups import SiteBackup
 from .file_changes import DISPOSITION, PLAIN, open_file, set_info
-from .loop_node import IN_SUBVOLUME, NODE, LoopNode
+from .loop_node import IN_DIRECTORY, IN_SUBVOLUME, NODE, LoopNode
 from .other_site import OtherSite
 from .processes import run
 from .waiting import until, wait_until
@@ -328,7 +328,7 @@ def mebibytes(rows, field):
 
 @pytest.mark.parametrize("has_quotas", [True, False], ids=["quotas", "walks"])
 def test_the_lists_show_what_takes_the_space(new_node, has_quotas):
-    node = new_node.create_with_share(*(IN_SUBVOLUME if has_quotas else IN_SUBVOLUME[:3]), "--recycle-days", "1")
+    node = new_node.create_with_share(*(IN_SUBVOLUME if has_quotas else IN_DIRECTORY), "--recycle-days", "1")
     if has_quotas:
         run("btrfs", "quota", "rescan", "-w", node.volume)
     node.store("data/stays", 4)

@@ -54,7 +54,7 @@ impl ClusterCommand {
             RenameShare { .. } | SetEncryption { marked_shares_only: true, .. } => RELEASE_0_6,
             ReportVolumes { .. } => RELEASE_0_3,
             PutShare { settings, .. } | ImportShare { settings, .. }
-                if settings.policy.home_limit.is_some() =>
+                if settings.policy.home_limit.is_some() || settings.policy.allow_overlap =>
             {
                 RELEASE_0_6
             }

@@ -198,9 +198,25 @@ impl AdminClient {
 
     /// Adds a share, or changes one.
     pub async fn put_share(&mut self, put: pb::Put, share: pb::Share) -> AdminResult<()> {
-        let request = pb::PutShareRequest { put: put.into(), share: Some(share) };
-        self.stub.put_share(request).await?;
-        Ok(())
+        let request =
+            pb::PutShareRequest { put: put.into(), share: Some(share), ..Default::default() };
+        self.request_share(request).await.map(drop)
+    }
+
+    pub async fn request_share(
+        &mut self,
+        request: pb::PutShareRequest,
+    ) -> AdminResult<pb::PutShareReply> {
+        Ok(self.stub.put_share(request).await?.into_inner())
+    }
+
+    /// The overlaps of `share`, or of all shares, in words.
+    pub async fn overlaps(&mut self, share: Option<&str>) -> AdminResult<Vec<String>> {
+        let request = pb::ShareAccessRequest {
+            share: share.unwrap_or_default().to_owned(),
+            entries_only: true,
+        };
+        Ok(self.stub.list_overlaps(request).await?.into_inner().descriptions)
     }
 
     /// Removes a share.
@@ -450,13 +466,22 @@ impl AdminClient {
         Ok(reply.text)
     }
 
-    /// Whether the storage enforces the size limit of a share.
-    pub async fn share_quota(&mut self, share: String) -> AdminResult<pb::ShareQuotaReply> {
-        Ok(self
-            .stub
-            .share_quota(pb::ShareAccessRequest { share, entries_only: true })
-            .await?
-            .into_inner())
+    pub async fn await_limits(&mut self, shares: Vec<String>) -> AdminResult<pb::AwaitLimitsReply> {
+        Ok(self.stub.await_limits(pb::AwaitLimitsRequest { shares }).await?.into_inner())
+    }
+
+    /// Waits a few seconds. True if this host has to make a pass over the quotas of the volume.
+    pub async fn await_limit_pass(&mut self, volume: u64) -> AdminResult<bool> {
+        Ok(self.stub.await_limit_pass(pb::LimitVolume { volume }).await?.into_inner().is_due)
+    }
+
+    pub async fn limit_orders(&mut self, volume: u64) -> AdminResult<pb::LimitOrders> {
+        Ok(self.stub.get_limit_orders(pb::LimitVolume { volume }).await?.into_inner())
+    }
+
+    pub async fn report_limit_pass(&mut self, pass: pb::LimitPass) -> AdminResult<()> {
+        self.stub.report_limit_pass(pass).await?;
+        Ok(())
     }
 
     /// The access control list of `SHARE/PATH`, after an optional change.

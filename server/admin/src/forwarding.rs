@@ -13,35 +13,13 @@ use tonic::{Code, Status};
 use crate::pb::forwarded_request::Kind;
 use crate::refusals::submit_error_status;
 use crate::service::{AdminService, JoinedNode, snapshots};
-use crate::{access_explanation, acl, jobs, pb};
+use crate::{access_explanation, acl, jobs, pb, share_storage};
 
 /// Longer than a run of a snapshot command may take.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(900);
 
 pub(crate) fn is_served_here(node: &Node, volume: VolumeId) -> bool {
     node.volume(volume).is_some() && node.storage_health.serves(volume)
-}
-
-pub(crate) async fn acting_node(
-    service: &AdminService,
-    volume: VolumeId,
-) -> Result<Option<NodeId>, Status> {
-    let status =
-        pb::admin_server::Admin::status(service, tonic::Request::new(pb::StatusRequest {}))
-            .await?
-            .into_inner();
-    if let Some(moving) = status.moving_volumes.iter().find(|moving| moving.volume == volume.0) {
-        return Ok(
-            (moving.state == crate::moving_volumes::state::SERVED).then_some(NodeId(moving.owner))
-        );
-    }
-    let servers = status.nodes.iter().filter(|node| {
-        node.standing() == pb::node::Standing::Live
-            && node.volume_conditions.iter().any(|condition| condition.volume == volume.0)
-    });
-    Ok(servers
-        .min_by_key(|node| (node.running_maintenance().is_none(), node.id))
-        .map(|node| NodeId(node.id)))
 }
 
 /// Carries a request out on this node if that serves the volume, and otherwise on the acting node. Without one, this node says why
@@ -53,7 +31,7 @@ pub(crate) async fn on_server<R: Message + Default>(
 ) -> Result<R, Status> {
     let joined = service.joined()?;
     if !is_served_here(&joined.node, volume)
-        && let Some(server) = acting_node(service, volume).await?
+        && let Some(server) = service.acting_node(volume).await?
         && server != joined.cluster.incarnation().node
     {
         return forward(&joined.node, server, kind, STORAGE_TIMEOUT).await;
@@ -150,6 +128,9 @@ async fn carry_out(joined: &JoinedNode, kind: Kind) -> Result<Vec<u8>, Status> {
             acl::change(node, &path, &change).await.map(|()| pb::Done {})?.encode_to_vec()
         }
         Kind::PropagateAcl(request) => acl::propagate(node, &request).await?.encode_to_vec(),
+        Kind::ShareStorage(request) => {
+            share_storage::answer(joined, request).await?.encode_to_vec()
+        }
         Kind::Why(request) => access_explanation::explain(node, &request).await?.encode_to_vec(),
     })
 }

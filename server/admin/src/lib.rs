@@ -14,6 +14,7 @@ mod client;
 pub mod connection_slots;
 pub mod console;
 mod contacts;
+pub mod directory_access;
 mod doctor;
 mod domain;
 pub mod drill;
@@ -31,6 +32,7 @@ pub mod monitoring;
 pub mod moving_volumes;
 mod names;
 mod nodes;
+pub mod overlaps;
 mod passwords;
 mod peer_responder;
 pub mod policy_values;
@@ -43,7 +45,7 @@ mod sessions;
 mod settings;
 mod share_access;
 mod share_revision;
-mod size_limit;
+mod share_storage;
 mod snapshot_records;
 mod socket;
 mod state_view;
@@ -67,9 +69,10 @@ pub use peer_responder::AdminPeerResponder;
 pub use restores::home_directory_name;
 pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
 pub use share_revision::CHANGED_MEANWHILE;
+pub use share_storage::observation::monitor_shares;
+pub use share_storage::watch::LimitWatch;
 pub use socket::{AdminSocket, ServeError, serve};
 pub use state_view::{PreJoinState, format_timestamp};
-pub use volumes::MISSING_DIRECTORY;
 
 /// The service's messages and stubs, generated from `proto/holdfast/admin.proto`.
 #[allow(clippy::too_many_lines, reason = "generated")]

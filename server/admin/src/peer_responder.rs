@@ -16,7 +16,7 @@ use prost::Message;
 
 use crate::pb::contact::State;
 use crate::service::JoinedNode;
-use crate::{contacts, drill, forwarding};
+use crate::{contacts, drill, forwarding, pb};
 
 /// Stands before the node's own handler. It also answers on an arbiter, where that handler refuses everything.
 pub struct AdminPeerResponder {
@@ -61,6 +61,9 @@ pub(crate) fn report(joined: &JoinedNode) -> Serving {
     report.lost_voters = lost.iter().map(|node| node.0).collect();
     let maintenance = joined.maintenance.get(joined.node.clock.boot());
     report.maintenance = maintenance.map(|it| it.encode_to_vec());
+    let conditions = joined.limits.conditions();
+    report.share_conditions =
+        pb::ShareStorageReply { conditions, ..Default::default() }.encode_to_vec();
     if joined.view.is_arbiter() {
         // An arbiter fences no node.
         report.troubles.retain(|trouble| !trouble.starts_with(FENCE_TROUBLE_PREFIX));

@@ -5,9 +5,6 @@ use std::net::IpAddr;
 use holdfast_proto::types::Privileges;
 use ipnet::IpNet;
 
-/// For a share on storage without quotas.
-pub const UNENFORCED_LIMIT_WARNING: &str = "clients see the size limit, but it is NOT enforced: that takes CephFS, btrfs, or XFS with the mount option prjquota, where `holdfast share set --size-limit` as root sets the quota";
-
 /// A text that is not the value of a setting.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidValue {

@@ -1,7 +1,9 @@
 //! The admin service: validates requests, submits commands to the cluster, and reports the outcome.
 
 mod auditing;
+mod limits;
 mod settings_files;
+mod share_directories;
 mod share_names;
 mod share_settings;
 mod shares;
@@ -266,14 +268,15 @@ impl Admin for AdminService {
         self.submit(ClusterCommand::ChangeMembers { group, added, removed }, &subject).await
     }
 
-    async fn put_share(&self, request: Request<pb::PutShareRequest>) -> Reply<pb::Done> {
-        self.add_or_change_share(request.into_inner()).await
+    async fn put_share(&self, request: Request<pb::PutShareRequest>) -> Reply<pb::PutShareReply> {
+        self.add_or_change_share(request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_share(&self, request: Request<pb::RemoveShareRequest>) -> Reply<pb::Done> {
         let name = request.into_inner().name;
         let command = ClusterCommand::RemoveShare { name: name.clone() };
-        self.submit_with(command, |refusal| share_removal_status(refusal, &name)).await
+        let removal = self.submit_with(command, |refusal| share_removal_status(refusal, &name));
+        self.changing_limits(None, removal).await
     }
 
     async fn preview_share_removal(
@@ -612,6 +615,32 @@ impl Admin for AdminService {
         request: Request<pb::ShareAccessRequest>,
     ) -> Reply<pb::ShareQuotaReply> {
         self.quota_of(&request.get_ref().share).await.map(Response::new)
+    }
+
+    async fn await_limits(
+        &self,
+        request: Request<pb::AwaitLimitsRequest>,
+    ) -> Reply<pb::AwaitLimitsReply> {
+        self.wait_for_limits(&request.get_ref().shares).await.map(Response::new)
+    }
+
+    async fn await_limit_pass(&self, request: Request<pb::LimitVolume>) -> Reply<pb::LimitPassDue> {
+        self.wait_for_pass(VolumeId(request.get_ref().volume)).await.map(Response::new)
+    }
+
+    async fn get_limit_orders(&self, request: Request<pb::LimitVolume>) -> Reply<pb::LimitOrders> {
+        self.orders_for(VolumeId(request.get_ref().volume)).await.map(Response::new)
+    }
+
+    async fn report_limit_pass(&self, request: Request<pb::LimitPass>) -> Reply<pb::Done> {
+        self.record_pass(request.into_inner()).await.map(|()| Response::new(pb::Done {}))
+    }
+
+    async fn list_overlaps(
+        &self,
+        request: Request<pb::ShareAccessRequest>,
+    ) -> Reply<pb::OverlapList> {
+        self.overlaps_of(&request.get_ref().share).await.map(Response::new)
     }
 
     async fn edit_acl(&self, request: Request<pb::EditAclRequest>) -> Reply<pb::FileAcl> {

@@ -125,6 +125,7 @@ pub(super) async fn status_after_join(
     mark_unknown(&mut status.nodes, &unresponsive);
     add_contacts(&mut status, &contacts, &reports, now, node.clock.wall());
     add_maintenance(&mut status, &reports, joined.maintenance.get(now));
+    add_share_conditions(&mut status, &reports);
     refresh_local_volumes(&mut status, node);
     status.outdated_nodes = outdated_nodes(&status.nodes);
     status.unreached = unreached.into_iter().map(unreachable_to_proto).collect();
@@ -152,9 +153,8 @@ fn build_status(
             node.peer_address = address.to_string();
         }
     }
-    let used_ids = members.iter().map(|member| member.node).chain(state.removed_nodes());
     pb::StatusReply {
-        next_node_id: used_ids.max().map_or(0, |id| id.0 + 1),
+        next_node_id: next_node_id(&members, &state),
         node: incarnation.node.0,
         incarnation: incarnation.number.0,
         serving: view.is_serving(),
@@ -185,6 +185,7 @@ fn build_status(
         addresses: addresses::list(&state),
         moving_volumes: moving_volumes::list(&state),
         standby: false,
+        lease_millis: remaining_lease(joined).as_millis() as u64,
         certificate_until_micros: to_micros(view.certificate_validity().map(|until| until.node)),
         authority_until_micros: to_micros(view.certificate_validity().map(|until| until.ca)),
         unreached: Vec::new(),
@@ -210,6 +211,11 @@ fn build_status(
             .map(|unfit| pb::UnfitVolume { volume: unfit.volume.0, why: unfit.reason.clone() })
             .collect(),
     }
+}
+
+fn next_node_id(members: &[MemberInfo], state: &ClusterState) -> u64 {
+    let used_ids = members.iter().map(|member| member.node).chain(state.removed_nodes());
+    used_ids.max().map_or(0, |id| id.0 + 1)
 }
 
 /// The volumes of which this node has only a copy.
@@ -293,6 +299,22 @@ fn add_maintenance(
     for node in &mut status.nodes {
         node.maintenance = if node.id == status.node { own.clone() } else { reported_by(node.id) };
     }
+}
+
+fn add_share_conditions(status: &mut pb::StatusReply, reports: &BTreeMap<NodeId, Serving>) {
+    for node in &mut status.nodes {
+        let Some(report) = reports.get(&NodeId(node.id)) else { continue };
+        match pb::ShareStorageReply::decode(&report.share_conditions[..]) {
+            Ok(decoded) => node.share_conditions = decoded.conditions,
+            Err(error) => tracing::debug!(id = node.id, %error, "bad conditions of shares"),
+        }
+    }
+}
+
+fn remaining_lease(joined: &JoinedNode) -> Duration {
+    let lease = joined.cluster.node_lease();
+    let now = joined.node.clock.boot();
+    if lease.is_valid_at(now) { lease.deadline().saturating_sub(now) } else { Duration::ZERO }
 }
 
 /// Members that support an older state machine version than some other member.

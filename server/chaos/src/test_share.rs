@@ -79,6 +79,8 @@ impl TestShare {
             continuously_available: true,
             ca_timeout_millis: CA_TIMEOUT_MILLIS,
             timed,
+            // A share of the whole volume must not stop a run.
+            policy: Some(pb::SharePolicy { allow_overlap: true, ..Default::default() }),
             ..pb::Share::default()
         };
         TestShare { cluster, location, settings, directory_count: AtomicU32::new(0) }

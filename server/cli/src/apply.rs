@@ -13,11 +13,13 @@ use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use holdfast_terminal::{CommandResult, block_on};
 
 use crate::cluster::settings::{error_in_file, format_step, is_change};
-use crate::share::overlap;
+use crate::share::{limits, overlap};
 
 pub const LONG_ABOUT: &str = "Make users, groups, shares, their rights and floating addresses match a file.\n\n\
     The command shows the differences, and asks. It then makes all changes in one step, or none. What the file does not name \
     stays, unless you add --delete. A key that a section leaves out gets its default; passwords and SIDs stay as they are.\n\n\
+    A new share gets its directory if its path is its name, or with `create_directory = true`. The command waits for the quotas \
+    of size limits.\n\n\
     `holdfast cluster export --without-secrets FILE` writes such a file for a running cluster.";
 
 pub const AFTER_HELP: &str = r#"Example file:
@@ -87,6 +89,7 @@ pub fn run(arguments: &ApplyArguments) -> CommandResult {
         match client.apply_settings(pb::ApplySettingsRequest { confirmed: steps, ..request }).await
         {
             Ok(_) => {
+                limits::report(&mut client, node, None).await;
                 overlap::warn(&mut client, None).await;
                 print_success(format_args!("{changes} made."))
             }

@@ -311,6 +311,7 @@ pub fn serving_report(node: &Node) -> pb::Serving {
         awaited_clients: stop.awaited_clients,
         cut_off_clients: stop.cut_off_clients,
         maintenance: None,
+        share_conditions: Vec::new(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Long work of a command on a mounted volume, such as a backup: where the volume is, and the end of the work when it moves.
 
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::thread;
 
@@ -11,7 +12,9 @@ use holdfast_proto::types::VolumeId;
 use holdfast_system::evictable_lock::EvictableLock;
 use holdfast_system::files::with_path;
 use holdfast_terminal::{CommandResult, block_on};
-use holdfast_vfs::local::VolumeIdFile;
+use holdfast_vfs::local::{VolumeIdFile, share_directory};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -52,6 +55,12 @@ impl ServedVolume {
             bail!("volume {id} is not mounted at {}: see `holdfast status`", path.display());
         }
         Ok(ServedVolume { id, root: path.canonicalize()?, epoch })
+    }
+
+    /// The directory at a path of the log: beneath the root, by no symbolic link, and none of the server's own.
+    pub fn open_directory(&self, path: &str) -> Result<OwnedFd, Errno> {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        share_directory::open(rustix::fs::open(&self.root, flags, Mode::empty())?, path)
     }
 
     /// Until the result is dropped, no other job starts, and the mount helper ends this process before it unmounts the volume.

@@ -327,8 +327,9 @@ impl JoinedProcess<'_> {
             self.credentials.clone(),
         );
         assert!(self.joined_slot.set(joined).is_ok(), "a process joins once");
-        // The task runs until the process exits.
+        // The tasks run until the process exits.
         tokio::spawn(holdfast_admin::monitor_members(self.joined_slot.clone()));
+        tokio::spawn(holdfast_admin::monitor_shares(self.joined_slot.clone()));
         node
     }
 
@@ -486,6 +487,8 @@ fn joined_node(
         canary: Arc::default(),
         http_troubles: Default::default(),
         jobs: holdfast_admin::JobTable::default(),
+        limits: holdfast_admin::LimitWatch::default(),
+        volume_paths: config.volumes.clone(),
         maintenance: LatestMaintenanceReport::load(
             DataDirectory::at(&config.data_directory).maintenance_report(),
         ),

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::{fmt, io, panic, thread};
 
 use anyhow::anyhow;
+use holdfast_admin::directory_access;
+pub use holdfast_admin::directory_access::{FULL_DIRECTORY_ACCESS, is_denied};
 use holdfast_host::data_directory::DataDirectory;
-use rustix::fs::{Access, AtFlags, CWD, accessat};
-use rustix::io::Errno;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
@@ -88,32 +88,15 @@ impl NodeAccount {
 
     /// What to do about a directory in which the node cannot create files.
     pub fn write_remedy(&self, directory: &Path) -> String {
-        format!(
-            "run `chown {self}: {}`, or run the node as root (docs/setup.md, \"The node's user\")",
-            directory.display()
-        )
+        directory_access::write_remedy(self, directory)
     }
 }
 
-/// The user's name, or its id if the host has no name for it. `chown` takes both.
 impl fmt::Display for NodeAccount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match uzers::get_user_by_uid(self.user) {
-            Some(user) => write!(f, "{}", user.name().display()),
-            None => write!(f, "{}", self.user),
-        }
+        f.write_str(&directory_access::account_name(self.user))
     }
 }
-
-/// True if permissions deny this access to the calling thread. Other errors, such as a missing path, are left to the
-/// checks that name them.
-pub fn is_denied(path: &Path, access: Access) -> bool {
-    accessat(CWD, path, access, AtFlags::EACCESS) == Err(Errno::ACCESS)
-}
-
-/// The access that listing a directory and creating files in it take.
-pub const FULL_DIRECTORY_ACCESS: Access =
-    Access::READ_OK.union(Access::WRITE_OK).union(Access::EXEC_OK);
 
 /// The groups of the node's process, which include those that only its unit gives it. None if no process of `user` has
 /// the recorded id.

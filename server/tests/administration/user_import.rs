@@ -47,7 +47,7 @@ fn new_names_have_no_invisible_characters() {
 fn names_that_an_older_version_stored_stay_importable_and_usable() {
     let old = TestHost::serving();
     assert_success(old.run_with_input("user add jane", "secret\n"));
-    for command in ["group add staff", "share add plans", "cluster export settings.toml"] {
+    for command in ["group add staff", "share add plans --path=", "cluster export settings.toml"] {
         assert_success(old.run(command));
     }
     let settings = old.read("settings.toml").replace("jane", "ja\u{feff}ne");

@@ -2,29 +2,36 @@
 
 use crate::VfsError;
 
+/// XFS rounds a limit up to whole blocks.
+const BLOCK_BYTES_MAX: u64 = 64 << 10;
+
 /// The quota of a directory tree, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DirectoryQuota {
     pub limit: Option<u64>,
     /// May lag behind recent writes.
     pub used: u64,
+    /// False while btrfs calls its quotas inconsistent. `used` is unreliable then, and the limit may have no effect.
+    pub is_counted: bool,
 }
 
 /// Why a directory has no quota, or cannot get one.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum QuotaError {
-    #[error("a node sets quotas only on CephFS and btrfs")]
-    Unsupported,
-    #[error("btrfs limits only subvolumes: create the directory with `btrfs subvolume create`")]
-    NoSubvolume,
-    #[error("quotas are off on this btrfs: run `btrfs quota enable DIRECTORY`")]
-    Disabled,
     #[error(
-        "only root may set quotas on btrfs: run `btrfs qgroup limit SIZE|none DIRECTORY`, then repeat this"
+        "the storage has no quota for it, which takes CephFS, btrfs, or XFS with the mount option prjquota"
     )]
+    Unsupported,
+    #[error(
+        "btrfs limits only subvolumes: `holdfast share convert NAME` makes one of the directory"
+    )]
+    NoSubvolume,
+    #[error("quotas are off on this btrfs")]
+    Disabled,
+    #[error("only root may set quotas on btrfs")]
     NeedsRoot,
     #[error(
-        "the node's Ceph client may not set quotas: give it the MDS capability `rwp`, or set `ceph.quota.max_bytes` yourself and repeat this"
+        "the host's Ceph client may not set quotas: give it the MDS capability `rwp`, or set `ceph.quota.max_bytes` yourself"
     )]
     NeedsCephCapability,
     #[error(transparent)]
@@ -32,6 +39,17 @@ pub enum QuotaError {
 }
 
 impl DirectoryQuota {
+    /// True if the quota is what the storage makes of a limit of `bytes`.
+    pub fn has_limit(&self, bytes: u64) -> bool {
+        self.limit
+            .is_some_and(|limit| (bytes..bytes.saturating_add(BLOCK_BYTES_MAX)).contains(&limit))
+    }
+
+    /// True if the directory has no limit, and a first one of `bytes` would refuse all writes at once.
+    pub fn would_newly_exceed(&self, bytes: u64) -> bool {
+        self.limit.is_none() && self.used > bytes
+    }
+
     /// The bytes in use according to a query. 0 without a quota, because only a walk of the whole tree could count them.
     pub fn usage(queried: Result<DirectoryQuota, QuotaError>) -> Result<u64, VfsError> {
         match queried {

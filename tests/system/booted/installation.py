@@ -72,7 +72,7 @@ def add_share(site: Site, release: Release, sole_server: Host | None = None) -> 
     owner = sole_server or site.roles()[0]
     commands = release.block("first-cluster.md", "holdfast user add")
     if site.device is Device.BTRFS:
-        commands = commands.replace("--create-directory", f"--create-directory --size-limit {SIZE_LIMIT_MIB}MiB")
+        commands = commands.replace("share add projects", f"share add projects --size-limit {SIZE_LIMIT_MIB}MiB")
     owner.run(commands, f"{PASSWORD}\n".encode())
     if site.device is Device.BTRFS:
         owner.run(f"echo earlier >{VERSIONED_FILE}; holdfast snapshot create; echo later >{VERSIONED_FILE}")

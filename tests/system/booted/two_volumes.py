@@ -55,7 +55,8 @@ def add_second_volume(trial: Trial) -> None:
     site.await_standby()
     owner.run(restart, SECOND_VOLUME.encode())
     await_owners(site, standby, standby)
-    standby.run(f"holdfast share add {SECOND_SHARE} --volume 2; holdfast address add {SECOND_ADDRESS} --volume 2")
+    standby.run(f"holdfast share add {SECOND_SHARE} --path= --volume 2")
+    standby.run(f"holdfast address add {SECOND_ADDRESS} --volume 2")
     wait_until("the second address serves", lambda: serves(SECOND_ADDRESS, SECOND_SHARE), RETURN_LIMIT)
 
 

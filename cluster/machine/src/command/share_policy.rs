@@ -58,6 +58,8 @@ pub struct SharePolicy {
     pub delete_forbidden_names: bool,
     /// With strict permissions, an ACL that Samba wrote still applies after a change of owner, mode or POSIX ACL.
     pub keep_acls_after_chmod: bool,
+    /// An administrator accepts that another share leads to the same files, and protects them differently.
+    pub allow_overlap: bool,
     /// Like `size_limit`, for each home directory.
     pub home_limit: Option<u64>,
 }

@@ -45,7 +45,8 @@ record!(SharePolicy => pb::SharePolicy {
     recycle_days: opt, recycle_exclude: many, hidden_names: many, forbidden_names: many,
     unlisted: bare, strict_permissions: bare, acl_xattr_rules: bare, min_dialect: opt,
     scale_out: bare, dfs_links: many, time_machine_limit: opt, by_user_name: opt, home_domain: opt,
-    unix_owners: bare, delete_forbidden_names: bare, keep_acls_after_chmod: bare, home_limit: opt
+    unix_owners: bare, delete_forbidden_names: bare, keep_acls_after_chmod: bare, home_limit: opt,
+    allow_overlap: bare
 });
 record!(DfsLink => pb::DfsLink { name: bare, targets: many });
 record!(Credentials => pb::Credentials { nt_hash: bare, kerberos_keys: bare });

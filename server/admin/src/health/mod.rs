@@ -6,6 +6,7 @@ mod maintenance;
 mod problem;
 mod problems;
 mod scrub;
+mod shares;
 mod volumes;
 mod voters;
 
@@ -15,6 +16,7 @@ use holdfast_system::input::printable;
 
 pub use self::problem::{Problem, Topic};
 pub use self::problems::missing_volumes;
+pub(crate) use self::shares::problem as share_problem;
 pub use self::voters::{QuorumMargin, examine_voters};
 use crate::pb::{self, node::Standing};
 

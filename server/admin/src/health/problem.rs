@@ -42,6 +42,7 @@ pub enum Topic {
     Scrub(u64),
     Backup(u64),
     Address(String),
+    Share(String),
 }
 
 impl Topic {

@@ -169,6 +169,7 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems.extend(own_drain(status).filter(|_| status.serving));
     problems.extend(voters::problems(status, now));
     problems.extend(volumes::problems(status));
+    problems.extend(super::shares::problems(status));
     problems.extend(maintenance::problems(status, now));
     problems.extend(reported_troubles(status).map(|(node, trouble)| reported(node, trouble)));
     problems.extend(status.fencing_failures.iter().map(failed_fence));

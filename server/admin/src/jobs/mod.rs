@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 pub use self::table::JobTable;
 use crate::audit::{ActionOutcome, AuditActor};
-use crate::forwarding::{acting_node, forward, is_served_here};
+use crate::forwarding::{forward, is_served_here};
 use crate::pb;
 use crate::pb::forwarded_request::Kind;
 use crate::pb::job::State;
@@ -85,7 +85,7 @@ async fn route(service: &AdminService, call: pb::JobCall) -> Result<pb::Job, Sta
     let actor = Some(AuditActor::for_current_request().await.forwarded_by(own_id));
     let call = pb::JobCall { actor, ..call };
     let pb::JobRequest { id, volume, .. } = call.request.clone().unwrap_or_default();
-    let server = acting_node(service, VolumeId(volume)).await?;
+    let server = service.acting_node(VolumeId(volume)).await?;
     let reply = match server {
         Some(server) if server == own_id => answer(joined, call.clone()).await,
         Some(server) => {

@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::command::ShareSettings;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::Sid;
 use tonic::Status;
 
+use super::share_directories::ShareChange;
+use super::shares::unenforceable_limit;
 use super::{AdminService, share_to_proto, snapshots};
 use crate::audit::AdminAction;
 use crate::names::{check_stored_group_name, check_stored_user_name};
-use crate::policy_values::UNENFORCED_LIMIT_WARNING;
+use crate::pb::prepare_directory::Creation;
 use crate::settings::transaction;
-use crate::settings::{self, PlanMode, SettingsFile, SettingsPlan, SettingsProblems};
+use crate::settings::{self, PlanMode, PlanStep, SettingsFile, SettingsPlan, SettingsProblems};
 use crate::share_access::PrincipalResolver;
-use crate::share_revision;
-use crate::size_limit;
-use crate::{addresses, built_in_names, pb, volumes};
+use crate::{addresses, built_in_names, pb, share_revision};
 
 /// Bytes of the problems in a reply: more than a line for each user that a cluster can hold.
 const REPLY_PROBLEM_BYTES: usize = 16 << 20;
@@ -46,12 +47,13 @@ impl AdminService {
                 snapshots::try_storage(self, std::slice::from_ref(&command)).await?;
                 let action = AdminAction::for_command(node, &command);
                 let submitted = settings::submit(cluster, command.clone(), subject);
-                auditor.run(action, size_limit::with_quotas(node, &[command], submitted)).await
+                auditor.run(action, submitted).await
             };
+            self.create_directories(&plan).await?;
             let changes = format!("{} changes", plan.commands().count());
             auditor
                 .record_started(AdminAction::new("import settings", String::new()).change(changes));
-            settings::execute(cluster, &plan, submit).await?;
+            self.changing_limits(None, settings::execute(cluster, &plan, submit)).await?;
         }
         Ok(plan.to_reply())
     }
@@ -87,16 +89,14 @@ impl AdminService {
             crate::doctor::ensure_clock_rates_match(node).await?;
         }
         snapshots::try_storage(self, &commands).await?;
+        self.create_directories(&plan).await?;
         let actions: Vec<AdminAction> =
             commands.iter().map(|command| AdminAction::for_command(node, command)).collect();
         let submitted = transaction::submit(&*node.cluster, parts);
         let summary = AdminAction::new("apply settings", String::new())
             .change(format!("{} changes", commands.len()));
         let actions = std::iter::once(summary).chain(actions).collect();
-        self.auditor()
-            .await
-            .run_all(actions, size_limit::with_quotas(node, &commands, submitted))
-            .await?;
+        self.auditor().await.run_all(actions, self.changing_limits(None, submitted)).await?;
         Ok(reply)
     }
 
@@ -128,9 +128,11 @@ impl AdminService {
     ) -> Result<(SettingsPlan, SettingsProblems), Status> {
         let state = self.cluster()?.state();
         let copy = state.clone();
+        let is_import = matches!(mode, PlanMode::Import { .. });
         let (mut plan, mut problems) =
             run_blocking(move || SettingsPlan::build(&file, &copy, &mode)).await?;
-        for step in &mut plan.steps {
+        let mut steps = std::mem::take(&mut plan.steps);
+        for step in &mut steps {
             let (key, result) = match step.commands.first() {
                 Some(ClusterCommand::PutUser { settings, .. }) => {
                     ("name", check_stored_user_name(&settings.name).map_err(Status::from))
@@ -143,7 +145,11 @@ impl AdminService {
                     | ClusterCommand::ImportShare { settings, .. },
                 ) => match self.validate_share(share_to_proto(settings)) {
                     Ok(settings) => {
-                        ("path", self.check_share_directory(&settings, &mut step.details).await)
+                        let change = share_change(&state, &plan, &settings);
+                        (
+                            "path",
+                            self.check_share_directory(change, is_import, &mut step.details).await,
+                        )
                     }
                     Err(status) => ("", Err(status)),
                 },
@@ -167,18 +173,35 @@ impl AdminService {
                 problems.push(step.item.problem(key, status.message()));
             }
         }
+        plan.steps = steps;
         Ok((plan, problems))
     }
 
+    /// An import keeps a limit that its directory cannot have, and `status` then warns of it.
     async fn check_share_directory(
         &self,
-        share: &ShareSettings,
+        change: ShareChange<'_>,
+        is_import: bool,
         details: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let node = &self.joined()?.node;
-        volumes::ensure_share_directory_exists(node, share).await?;
-        if share.policy.size_limit.is_some() && !size_limit::is_enforceable(node, share).await? {
-            details.push(UNENFORCED_LIMIT_WARNING.to_owned());
+        let prepared = self.prepare_directory(change, true).await?;
+        if !is_import && !prepared.limit_refusal.is_empty() {
+            return Err(Status::failed_precondition(prepared.limit_refusal));
+        }
+        details.extend(Some(prepared.creation).filter(|creation| !creation.is_empty()));
+        details.extend(unenforceable_limit(&prepared.limit_obstacle));
+        Ok(())
+    }
+
+    async fn create_directories(&self, plan: &SettingsPlan) -> Result<(), Status> {
+        let before = self.cluster()?.state();
+        let mut shares: Vec<&ShareSettings> =
+            plan.steps.iter().filter_map(PlanStep::share).collect();
+        shares.retain(|share| plan.created_directories.contains(&share.name));
+        // An enclosing share comes first, or its directory would be made as a mere parent.
+        shares.sort_by_key(|share| share.path.trim_matches('/').len());
+        for share in shares {
+            self.prepare_directory(share_change(&before, plan, share), false).await?;
         }
         Ok(())
     }
@@ -199,6 +222,16 @@ impl AdminService {
         };
         Ok(pb::ExportSettingsReply { text, as_of_micros: view.stale_since_micros() })
     }
+}
+
+fn share_change<'s>(
+    before: &'s ClusterState,
+    plan: &'s SettingsPlan,
+    settings: &'s ShareSettings,
+) -> ShareChange<'s> {
+    let is_created = plan.created_directories.contains(&settings.name);
+    let creation = if is_created { Creation::IfMissing } else { Creation::Never };
+    ShareChange { before, after: &plan.after, settings, creation }
 }
 
 fn uses_timed_fencing(command: &ClusterCommand) -> bool {

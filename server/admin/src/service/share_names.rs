@@ -26,7 +26,8 @@ impl AdminService {
         };
         let mut consequences =
             vec![format!("Its files stay in {place}, with their ACLs and snapshots.")];
-        let entries = share_access::list(&self.joined()?.node, name).await?.entries;
+        let request = pb::ShareAccessRequest { share: name.to_owned(), entries_only: true };
+        let entries = share_access::list(&self.joined()?.node, &request).await?.entries;
         if !entries.is_empty() {
             let entries = entries.iter().map(describe_entry).collect::<Vec<_>>().join(", ");
             consequences.push(format!("Its entries are dropped, so a new share of these files is open to every user: {entries}."));

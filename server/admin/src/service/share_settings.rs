@@ -89,6 +89,7 @@ fn policy_from_proto(policy: pb::SharePolicy) -> Result<SharePolicy, Status> {
         unix_owners: policy.unix_owners,
         delete_forbidden_names: policy.delete_forbidden_names,
         keep_acls_after_chmod: policy.keep_acls_after_chmod,
+        allow_overlap: policy.allow_overlap,
         dfs_links: policy
             .dfs_links
             .into_iter()
@@ -121,6 +122,7 @@ fn policy_to_proto(policy: SharePolicy) -> pb::SharePolicy {
         unix_owners: policy.unix_owners,
         delete_forbidden_names: policy.delete_forbidden_names,
         keep_acls_after_chmod: policy.keep_acls_after_chmod,
+        allow_overlap: policy.allow_overlap,
         dfs_links: policy
             .dfs_links
             .into_iter()

@@ -1,18 +1,22 @@
 //! Validates, adds and changes shares.
 
+use std::sync::Arc;
+
 use holdfast_cluster::command::{ClusterCommand, ShareSettings};
 use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::VolumePath;
 use tonic::Status;
 
 use super::AdminService;
-use super::Reply;
+use super::share_directories::ShareChange;
 use super::share_settings::share_from_proto;
 use crate::names::{check_share_name, check_stored_share_name};
+use crate::pb::prepare_directory::Creation;
 use crate::refusals::refusal_status;
-use crate::share_revision;
-use crate::{doctor, pb, size_limit, volumes};
+use crate::settings::DryRun;
+use crate::{doctor, exceeded_limits, overlaps, pb, share_revision};
 
 /// How long the persistent opens of a share may wait for their clients.
 const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
@@ -56,50 +60,111 @@ impl AdminService {
     pub(super) async fn add_or_change_share(
         &self,
         request: pb::PutShareRequest,
-    ) -> Reply<pb::Done> {
-        let share = request.share.ok_or_else(|| Status::invalid_argument("no share is named"))?;
+    ) -> Result<pb::PutShareReply, Status> {
+        let replace = request.put() == pb::Put::Change;
+        let (mut settings, before) = self.requested_share(&request).await?;
+        let accepts_overlap = settings.policy.allow_overlap;
+        settings.policy.allow_overlap &= overlaps::can_store_acceptance(&before);
+        let subject = format!("share \"{}\"", settings.name);
+        let command = ClusterCommand::PutShare { settings: settings.clone(), replace };
+        // Whatever can refuse the share comes before the creation of its directory, which is never undone.
+        let mut trial = DryRun::new(&before);
+        trial.apply(&command).map_err(|refusal| {
+            exceeded_limits::status(&command, refusal)
+                .unwrap_or_else(|| refusal_status(refusal, &subject))
+        })?;
+        let after = &trial.state;
+        if !accepts_overlap && let Some(refusal) = overlaps::refusal(&before, after, &settings.name)
+        {
+            return Err(Status::failed_precondition(refusal));
+        }
+        let creation = match (request.has_default_path, request.create_directory) {
+            (true, _) => Creation::DefaultPath,
+            (false, true) => Creation::IfMissing,
+            (false, false) => Creation::Never,
+        };
+        let change = ShareChange { before: &before, after, settings: &settings, creation };
+        let prepared = self.prepare_directory(change, request.dry_run).await?;
+        if !prepared.limit_refusal.is_empty() {
+            return Err(Status::failed_precondition(prepared.limit_refusal));
+        }
+        if !request.dry_run {
+            let confirmed = request.confirms_limit.then_some(&settings);
+            let submitted = self.submit_after_reading(Some(&before), command, |refusal| {
+                refusal_status(refusal, &subject)
+            });
+            self.changing_limits(confirmed, submitted).await?;
+        }
+        Ok(describe_outcome(change, prepared, request.dry_run))
+    }
+
+    /// The valid settings of a request, and the current state.
+    async fn requested_share(
+        &self,
+        request: &pb::PutShareRequest,
+    ) -> Result<(ShareSettings, Arc<ClusterState>), Status> {
+        let share =
+            request.share.clone().ok_or_else(|| Status::invalid_argument("no share is named"))?;
         // A request without a policy must not lift the restrictions of the present one.
         let keeps_policy = share.policy.is_none();
         let revision = share.revision;
+        let replace = request.put() == pb::Put::Change;
+        if !replace {
+            check_share_name(&share.name)?;
+        }
         let mut settings = self.validate_share(share)?;
-        let subject = format!("share \"{}\"", settings.name);
         if settings.timed {
             doctor::ensure_clock_rates_match(&self.joined()?.node).await?;
         }
-        let replace = request.put == i32::from(pb::Put::Change);
-        if !replace {
-            check_share_name(&settings.name)?;
-        }
-        let mut is_moved = true;
         let state = self.current_state().await?;
         if replace {
-            let before = state.share_by_name(&settings.name).map(|share| &share.settings);
-            if let Some(before) = before.filter(|_| keeps_policy) {
-                settings.policy = before.policy.clone();
+            let present = state.share_by_name(&settings.name).ok_or_else(|| {
+                refusal_status(CommandRefusal::NotFound, &format!("share \"{}\"", settings.name))
+            })?;
+            share_revision::ensure_seen(revision, &present.settings, &present.settings.name)?;
+            if keeps_policy {
+                settings.policy = present.settings.policy.clone();
             }
-            is_moved = before.is_some_and(|before| {
-                (before.volume, &before.path) != (settings.volume, &settings.path)
-            });
-            let before =
-                before.ok_or_else(|| refusal_status(CommandRefusal::NotFound, &subject))?;
-            share_revision::ensure_seen(revision, before, &before.name)?;
         }
-        if is_moved {
-            volumes::ensure_share_directory_exists(&self.joined()?.node, &settings).await?;
-        }
-        let command = ClusterCommand::PutShare { settings, replace };
-        self.submit_after_reading(Some(&state), command, |refusal| {
-            refusal_status(refusal, &subject)
-        })
-        .await
+        Ok((settings, state))
     }
 
-    pub(super) async fn quota_of(&self, name: &str) -> Result<pb::ShareQuotaReply, Status> {
-        let node = &self.joined()?.node;
-        let state = node.cluster.state();
-        let share = state.share_by_name(name).ok_or_else(|| {
-            refusal_status(CommandRefusal::NotFound, &format!("share \"{name}\""))
-        })?;
-        Ok(pb::ShareQuotaReply { enforced: size_limit::is_enforced(node, &share.settings).await? })
+    /// An empty name stands for all shares.
+    pub(super) async fn overlaps_of(&self, name: &str) -> Result<pb::OverlapList, Status> {
+        let state = self.read_state().await?.state;
+        let only = Some(name).filter(|name| !name.is_empty());
+        Ok(pb::OverlapList { descriptions: overlaps::describe(&state, only) })
     }
+}
+
+fn describe_outcome(
+    change: ShareChange<'_>,
+    prepared: pb::ShareStorageReply,
+    dry_run: bool,
+) -> pb::PutShareReply {
+    let ShareSettings { name, policy, .. } = change.settings;
+    let mut notes = Vec::new();
+    if let Some(creation) = prepared.creation.strip_prefix("the ") {
+        notes.push(format!("The {creation}."));
+    }
+    let mut warnings = vec![prepared.access_problem];
+    if change.before.share_by_name(name).is_none() && warnings[0].is_empty() {
+        notes.push(match policy.strict_permissions || policy.home_directories {
+            true => format!("`holdfast why USER {name}` shows what a user may do there."),
+            false => prepared.access_rule,
+        });
+    }
+    // After the change, `await_limits` and `list_overlaps` say what is.
+    if dry_run {
+        warnings.push(unenforceable_limit(&prepared.limit_obstacle).unwrap_or_default());
+        warnings.extend(overlaps::describe(change.after, Some(name)));
+    }
+    notes.retain(|note| !note.is_empty());
+    warnings.retain(|warning| !warning.is_empty());
+    pb::PutShareReply { notes, warnings }
+}
+
+pub(super) fn unenforceable_limit(obstacle: &str) -> Option<String> {
+    (!obstacle.is_empty())
+        .then(|| format!("clients see the size limit, but it is NOT enforced: {obstacle}"))
 }

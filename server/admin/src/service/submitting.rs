@@ -10,7 +10,7 @@ use super::Reply;
 use super::{AdminService, JoinedNode};
 use crate::audit::AdminAction;
 use crate::refusals::{refusal_status, submit_error_status};
-use crate::{exceeded_limits, pb, size_limit};
+use crate::{exceeded_limits, pb};
 
 impl AdminService {
     /// Submits a command and converts its outcome. `subject` is a phrase such as "user Jane".
@@ -49,10 +49,6 @@ impl AdminService {
                 Err(error) => Err(submit_error_status(error)),
             }
         };
-        self.audited(
-            action,
-            size_limit::with_quotas(node, std::slice::from_ref(&command), submitted),
-        )
-        .await
+        self.audited(action, submitted).await
     }
 }

@@ -17,6 +17,7 @@ use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::maintenance::LatestMaintenanceReport;
 use crate::monitoring::LogMetrics;
+use crate::share_storage::watch::LimitWatch;
 use crate::{JobTable, MemberContacts, drill};
 
 /// What the service needs of a node that has joined its cluster.
@@ -33,6 +34,9 @@ pub struct JoinedNode {
     pub http_troubles: crate::HttpTroubles,
     pub maintenance: LatestMaintenanceReport,
     pub jobs: JobTable,
+    pub limits: LimitWatch,
+    /// Where this host has each volume.
+    pub volume_paths: BTreeMap<VolumeId, PathBuf>,
 }
 
 /// What the service reports about its own node besides the cluster's state.

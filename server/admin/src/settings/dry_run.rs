@@ -6,7 +6,7 @@ use holdfast_cluster::state::{ClusterState, CommandEntry};
 use holdfast_proto::types::Incarnation;
 
 /// A copy of the state, on which commands are tried.
-pub(super) struct DryRun {
+pub struct DryRun {
     pub state: ClusterState,
     /// The index of the last entry, far above those of the log.
     index: u64,

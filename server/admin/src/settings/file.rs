@@ -524,7 +524,7 @@ mod tests {
                 "size_limit home_directories allowed_networks denied_networks recycle_days recycle_exclude \
                  hidden_names forbidden_names unlisted strict_permissions acl_xattr_rules min_dialect scale_out \
                  dfs_links time_machine_limit by_user_name home_domain unix_owners delete_forbidden_names \
-                 keep_acls_after_chmod home_limit",
+                 keep_acls_after_chmod home_limit allow_overlap",
                 "",
             ),
             ("log.proto", "UserSettings", "name nt_hash disabled sid groups kerberos_keys", ""),

@@ -14,7 +14,8 @@ mod share_section;
 pub(super) mod transaction;
 
 pub(super) use changes::{describe_own_settings, describe_share_change};
+pub(super) use dry_run::DryRun;
 pub(super) use file::{SettingsFile, ntlm_rule_name};
 pub(super) use import::{execute, submit};
-pub(super) use plan::{PlanMode, SettingsPlan};
+pub(super) use plan::{PlanMode, PlanStep, SettingsPlan};
 pub(super) use problems::SettingsProblems;

@@ -109,6 +109,11 @@ pub(super) struct ShareSection {
     delete_forbidden_names: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     keep_acls_after_chmod: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    allow_overlap: bool,
+    /// An order for a new share, and no setting.
+    #[serde(default, skip_serializing)]
+    pub create_directory: bool,
     /// The targets of each link.
     #[serde(default, skip_serializing_if = "is_default")]
     dfs_links: BTreeMap<String, Vec<String>>,
@@ -175,6 +180,8 @@ impl ShareSection {
             unix_owners: settings.policy.unix_owners,
             delete_forbidden_names: settings.policy.delete_forbidden_names,
             keep_acls_after_chmod: settings.policy.keep_acls_after_chmod,
+            allow_overlap: settings.policy.allow_overlap,
+            create_directory: false,
             dfs_links: settings
                 .policy
                 .dfs_links
@@ -292,6 +299,7 @@ impl ShareSection {
                 unix_owners: self.unix_owners,
                 delete_forbidden_names: self.delete_forbidden_names,
                 keep_acls_after_chmod: self.keep_acls_after_chmod,
+                allow_overlap: self.allow_overlap,
                 dfs_links: self
                     .dfs_links
                     .clone()

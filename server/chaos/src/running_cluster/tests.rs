@@ -145,6 +145,8 @@ impl TestNode {
             canary: Arc::default(),
             http_troubles: Default::default(),
             jobs: Default::default(),
+            limits: Default::default(),
+            volume_paths: Default::default(),
             maintenance: LatestMaintenanceReport::load(scratch.path().join("report")),
         };
         assert!(joined_slot.set(joined).is_ok());

@@ -91,6 +91,7 @@ pub async fn import(arguments: ImportSettingsArguments) -> CommandResult {
     confirm(&format!("{changes} changes will be made."), yes)?;
     request.carry_out = true;
     client.import_settings(request).await?;
+    crate::share::limits::report(&mut client, &node, None).await;
     crate::share::overlap::warn(&mut client, None).await;
     print_success(format_args!("{changes} changes are made."))
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use holdfast_admin::pb;
+use holdfast_admin::{directory_access, pb};
 use holdfast_doctor::DoctorFinding;
 use holdfast_host::config::NodeConfig;
 use holdfast_maintenance::volume_job::directory_of;
@@ -10,8 +10,6 @@ use holdfast_proto::types::VolumeId;
 use holdfast_system::input::printable;
 use holdfast_terminal::node_account::{FULL_DIRECTORY_ACCESS, NodeAccount, is_denied};
 use holdfast_vfs::name_rules::{DOCTOR_DIRECTORY, STAGING_DIRECTORY};
-
-use crate::share::directory_access;
 
 /// A failure if the node cannot use or create its own directories in the volume. The calling
 /// thread must have the node's ids.
@@ -44,7 +42,7 @@ pub(super) fn examine_shares(
     let examine = |share: &pb::Share| {
         let volume = config.volumes.get(&VolumeId(share.volume))?;
         let directory = directory_of(volume, share);
-        let problem = directory_access::node_problem(account, &directory, share)?;
+        let problem = directory_access::node_problem(account, &directory, share.read_only)?;
         let check = format!("share {}: permissions", printable(&share.name));
         let finding = DoctorFinding::ok(check, directory.display().to_string());
         Some(finding.fail(problem, account.write_remedy(&directory)))

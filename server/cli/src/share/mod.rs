@@ -2,10 +2,9 @@
 
 mod access;
 mod announce;
-pub(crate) mod directory_access;
 mod host_options;
+pub(crate) mod limits;
 mod list;
-mod new_directory;
 pub(crate) mod overlap;
 mod policy_options;
 mod rename;
@@ -13,15 +12,13 @@ mod snapshot_options;
 
 use std::path::Path;
 
-use anyhow::anyhow;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
-use holdfast_admin::policy_values::UNENFORCED_LIMIT_WARNING;
-use holdfast_admin::{AdminClient, AdminError, MISSING_DIRECTORY, pb};
+use holdfast_admin::pb;
 use holdfast_cluster::command::DirectoryLeases;
 use holdfast_doctor::mac_metadata;
 use holdfast_maintenance::quota;
-use holdfast_maintenance::volume_job::directory_of;
 use holdfast_proto::types::VolumeId;
+use holdfast_system::input::printable;
 use holdfast_terminal::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
 use holdfast_terminal::node_account::NodeAccount;
 use holdfast_terminal::node_selector::{NodeSelector, print_success};
@@ -108,11 +105,13 @@ pub struct AddShareArguments {
     /// Number of the volume in the configuration files of the nodes
     #[arg(long, default_value_t = 1, value_name = "ID", value_parser = parse_volume_id)]
     volume: u64,
-    /// Directory within the volume [default: the whole volume]
-    #[arg(long, default_value = "", hide_default_value = true)]
-    path: String,
-    /// Create that directory if it is missing. It belongs to the node's user. On btrfs with --size-limit or --snapshot-every, it is a subvolume
-    #[arg(long, requires = "path")]
+    /// Directory within the volume, or / for the whole volume [default: a new directory with the share's name, unless the volume has
+    /// files outside its shares]
+    #[arg(long)]
+    path: Option<String>,
+    /// Create the directory of --path if it is missing. It belongs to the node's user. On btrfs it is a subvolume, unless it lies
+    /// within another share and has no limit
+    #[arg(long)]
     create_directory: bool,
     /// Description that clients show
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -133,7 +132,7 @@ pub struct AddShareArguments {
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     accept_unsigned: bool,
     /// Let the server follow symbolic links that stay within the share. With no, clients follow
-    /// them, if they can [default: true, once every node supports it]
+    /// them, if they can [default: yes]
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     follow_links: Option<bool>,
     /// Record each durable handle on a majority of the nodes before its client gets the response.
@@ -287,11 +286,12 @@ pub fn run(command: ShareCommand) -> CommandResult {
 }
 
 async fn add(arguments: AddShareArguments) -> CommandResult {
+    let has_default_path = arguments.path.is_none();
     let share = pb::Share {
         name: arguments.name.clone(),
         comment: arguments.comment,
         volume: arguments.volume,
-        path: arguments.path,
+        path: arguments.path.unwrap_or_else(|| arguments.name.clone()),
         continuously_available: !arguments.not_continuously_available,
         encrypt: arguments.encrypt,
         read_only: arguments.read_only,
@@ -310,85 +310,41 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     let volume = arguments.node.volumes()?.remove(&VolumeId(share.volume));
     let account = NodeAccount::of(&arguments.node.data_directory()?);
     let mut client = arguments.node.connect().await?;
-    let may_omit_links = arguments.follow_links.is_none();
-    let mut added = put_new_share(&mut client, &share, may_omit_links).await;
-    // This refusal shows that the node has the volume, and accepts the rest of the request.
-    if let (Err(AdminError::Refused(reason)), Some(volume)) = (&added, &volume)
-        && arguments.create_directory
-        && reason.starts_with(MISSING_DIRECTORY)
-    {
-        let as_subvolume = quota::limit_of(&share).is_some() || arguments.snapshots.has_schedule();
-        account.run(|| new_directory::create(volume, &share.path, as_subvolume)).map_err(
-            |error| {
-                let directory = directory_of(volume, &share);
-                anyhow!("user {account} cannot create {}: {error}", directory.display())
-            },
-        )?;
-        added = put_new_share(&mut client, &share, may_omit_links).await;
-    }
-    if let Err(error) = added {
-        quota::remedy(error, &arguments.node, &share).await?;
-        put_new_share(&mut client, &share, may_omit_links).await?;
-    }
+    let request = pb::PutShareRequest {
+        share: Some(share.clone()),
+        create_directory: arguments.create_directory,
+        has_default_path,
+        confirms_limit: true,
+        ..Default::default()
+    };
+    let reply = client.request_share(request).await?;
     println!("Share \"{}\" is added.", arguments.name);
+    print_reply(&reply);
     if quota::limit_of(&share).is_some() {
-        enforce_limit(&mut client, &arguments.node, &share).await?;
+        limits::report(&mut client, &arguments.node, Some(&share.name)).await;
     }
     arguments.snapshots.apply(&arguments.node, share.volume).await?;
     overlap::warn(&mut client, Some(&share.name)).await;
     let status = client.status().await?;
     let is_elsewhere = |it: &pb::MovingVolume| it.volume == share.volume && it.owner != status.node;
-    let volume = volume.filter(|_| !status.moving_volumes.iter().any(is_elsewhere));
+    let Some(volume) = volume.filter(|_| !status.moving_volumes.iter().any(is_elsewhere)) else {
+        return Ok(());
+    };
     // Opening the volume may create directories in it, which must be the node's. That needs a runtime whose threads
     // have the node's ids.
     tokio::task::spawn_blocking(move || {
-        account.run(|| block_on(explain_directory(&account, &share, volume.as_deref())))
+        account.run(|| block_on(explain_mac_metadata(&volume, &share.path)))
     })
     .await?
 }
 
-/// A cluster refuses to follow links as long as a node is not updated. With `may_omit_links`, the share then follows none.
-async fn put_new_share(
-    client: &mut AdminClient,
-    share: &pb::Share,
-    may_omit_links: bool,
-) -> Result<(), AdminError> {
-    match client.put_share(pb::Put::Add, share.clone()).await {
-        Err(AdminError::Refused(_)) if may_omit_links => {
-            client.put_share(pb::Put::Add, pb::Share { follow_links: false, ..share.clone() }).await
-        }
-        added => added,
-    }
-}
-
-/// Reports who may use the directory of a new share. `volume` is the path of its volume, if that is known.
-async fn explain_directory(
-    account: &NodeAccount,
-    share: &pb::Share,
-    volume: Option<&Path>,
-) -> CommandResult {
-    let directory = volume.map(|volume| directory_of(volume, share));
-    if let Some(directory) = &directory
-        && let Some(problem) = directory_access::node_problem(account, directory, share)
-    {
-        eprintln!(
-            "warning: {}: {problem}: {}",
-            directory.display(),
-            account.write_remedy(directory)
-        );
-    } else if share
-        .policy
-        .as_ref()
-        .is_some_and(|policy| policy.strict_permissions || policy.home_directories)
-    {
-        println!("`holdfast why USER {}` shows what a user may do there.", share.name);
-    } else {
-        println!("{}", directory_access::explain(account, directory.as_deref()));
-    }
-    match volume {
-        Some(volume) => explain_mac_metadata(volume, &share.path).await,
-        None => Ok(()),
-    }
+fn print_reply(reply: &pb::PutShareReply) {
+    reply
+        .notes
+        .iter()
+        .flat_map(|note| note.lines())
+        .for_each(|line| println!("{}", printable(line)));
+    reply.warnings.iter().for_each(|warning| eprintln!("warning: {}", printable(warning)));
 }
 
 /// Reports whether Samba has kept metadata of Macs in the directory of a new share.
@@ -414,16 +370,11 @@ async fn remove(name: &str, is_dry_run: bool, node: &NodeSelector) -> CommandRes
             &consequences,
         );
     }
-    let limited =
-        find_share(&mut client, name).await.ok().filter(|it| quota::limit_of(it).is_some());
-    let without_limit = limited.map(|share| pb::Share { policy: None, ..share });
-    if let Err(error) = client.remove_share(name).await {
-        let Some(share) = &without_limit else { return Err(error.into()) };
-        quota::remedy(error, node, share).await?;
-        client.remove_share(name).await?;
-    }
-    if let Some(share) = &without_limit {
-        quota::update_project(&mut client, node, share).await?;
+    let was_limited =
+        find_share(&mut client, name).await.is_ok_and(|share| quota::limit_of(&share).is_some());
+    client.remove_share(name).await?;
+    if was_limited {
+        limits::report(&mut client, node, Some(name)).await;
     }
     rename::print_consequences(&format!("Share \"{name}\" is removed."), &consequences)
 }
@@ -435,30 +386,20 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
     let mut share = changes.apply_to(share);
     let names_limit = policy.names_size_limit();
     share.policy = Some(policy.apply_to(share.policy.unwrap_or_default()));
-    if let Err(error) = client.put_share(pb::Put::Change, share.clone()).await {
-        quota::remedy(error, &node, &share).await?;
-        client.put_share(pb::Put::Change, share.clone()).await?;
-    }
+    let request = pb::PutShareRequest {
+        put: pb::Put::Change.into(),
+        share: Some(share),
+        confirms_limit: names_limit,
+        ..Default::default()
+    };
+    print_reply(&client.request_share(request).await?);
     if names_limit {
-        enforce_limit(&mut client, &node, &share).await?;
+        limits::report(&mut client, &node, Some(&name)).await;
     }
     overlap::warn(&mut client, Some(&name)).await;
     print_success(format_args!(
         "Share \"{name}\" is changed, for clients that connect to it from now on."
     ))
-}
-
-/// Sets a quota that the node cannot, and warns if the storage still has none.
-async fn enforce_limit(
-    client: &mut AdminClient,
-    node: &NodeSelector,
-    share: &pb::Share,
-) -> CommandResult {
-    quota::update_project(client, node, share).await?;
-    if quota::limit_of(share).is_some() && !client.share_quota(share.name.clone()).await?.enforced {
-        eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -102,6 +102,9 @@ pub(super) struct PolicyOptions {
     /// Give new files to the Unix user and primary group of their creator. The nodes must run as root
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     unix_owners: Option<bool>,
+    /// Accept that another share leads to the same files with more or less protection. Also ends the warning about that
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    allow_overlap: Option<bool>,
     /// Refuse clients with an older version of SMB
     #[arg(long, group = "ShareChanges", value_name = "2.1|3.0|3.0.2|3.1.1|none")]
     min_dialect: Option<String>,
@@ -155,6 +158,7 @@ impl PolicyOptions {
                 .delete_forbidden_names
                 .unwrap_or(old.delete_forbidden_names),
             keep_acls_after_chmod: self.keep_acls_after_chmod.unwrap_or(old.keep_acls_after_chmod),
+            allow_overlap: self.allow_overlap.unwrap_or(old.allow_overlap),
         }
     }
 }
@@ -184,6 +188,7 @@ pub(super) fn describe(share: &pb::Share) -> Vec<String> {
         flag("strict permissions", policy.strict_permissions),
         flag("acl_xattr rules", policy.acl_xattr_rules),
         flag("ACLs kept after chmod", policy.keep_acls_after_chmod),
+        flag("overlap allowed", policy.allow_overlap),
         flag("Unix owners", policy.unix_owners),
         policy.min_dialect.as_ref().map(|dialect| format!("SMB {dialect} or later")),
         flag("scale-out", policy.scale_out),
@@ -221,6 +226,7 @@ pub(super) fn to_json(share: &pb::Share) -> Value {
         "home_domain": policy.home_domain,
         "unix_owners": policy.unix_owners,
         "delete_forbidden_names": policy.delete_forbidden_names,
+        "allow_overlap": policy.allow_overlap,
         "keep_acls_after_chmod": policy.keep_acls_after_chmod,
     })
 }

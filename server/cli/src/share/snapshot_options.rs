@@ -22,10 +22,6 @@ pub(super) struct SnapshotOptions {
 }
 
 impl SnapshotOptions {
-    pub fn has_schedule(&self) -> bool {
-        self.snapshot_every.is_some()
-    }
-
     /// The other shares of the volume rely on a schedule that exists, so none gets shorter.
     pub async fn apply(&self, node: &NodeSelector, volume: u64) -> CommandResult {
         let Some((interval_seconds, keep)) = self.snapshot_every.zip(self.snapshot_keep) else {

@@ -58,6 +58,7 @@ fn label_of(topic: &Topic) -> Option<&'static str> {
         Topic::Notifications(_) => "NOTIFY",
         Topic::Volume(_) => "VOLUME",
         Topic::Snapshots(_) => "SNAPSHOTS",
+        Topic::Share(_) => "SHARE",
         Topic::Cluster
         | Topic::Node(_)
         | Topic::Ownership(_)

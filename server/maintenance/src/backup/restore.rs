@@ -31,8 +31,7 @@ use super::target::CopyReader;
 use super::volume_root::is_of_cluster;
 use super::work_directory::WorkDirectory;
 use crate::local_node::connect;
-use crate::quota::limit_restored_directory;
-use crate::tree::paths::path_on_host;
+use crate::quota::directory::limit_restored_directory;
 
 pub const LONG_ABOUT: &str = "Fill the empty volume of a new cluster from a copy.\n\n\
     Run this as root on the host that serves the volume, which must have neither files nor shares. The command fetches all \
@@ -169,7 +168,7 @@ fn fill_volume(
     distant_times::restore(&manifest.distant_times, root)?;
     give_to_node(context, manifest, root)?;
     for part in manifest.parts.iter().filter(|part| part.size_limit.is_some()) {
-        limit_restored_directory(root, &path_on_host(root, &part.path), part.size_limit)?;
+        limit_restored_directory(root, &part.path, part.size_limit)?;
     }
     rustix::fs::syncfs(&directory)?;
     for name in entry_names(progress, &|_| false)? {

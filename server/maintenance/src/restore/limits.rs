@@ -1,16 +1,18 @@
 //! Lifts the size limits of shares while the old and the new files of a restore count for them at the same time.
 //!
-//! The limits are set again from the cluster's settings, so nothing has to be remembered, and a change in between is not lost.
+//! The reconciler sets them again from the log, so a change in between is not lost. If that fails, the node sees the missing
+//! quota: `status` warns, and the maintenance service makes a pass.
 
-use std::fs::File;
 use std::path::PathBuf;
 
+use anyhow::anyhow;
 use holdfast_admin::pb;
 use holdfast_host::config::NodeConfig;
+use holdfast_system::input::printable;
 use holdfast_terminal::{CommandResult, block_on};
 
 use crate::local_node::connect;
-use crate::quota::{directory_limit, set_enforced_limit};
+use crate::quota::reconciler::Reconciler;
 use crate::tree::walk::is_within;
 
 #[derive(Clone, Copy)]
@@ -37,7 +39,7 @@ impl ShareLimits {
 
     /// The caller must have a job that is not settled yet: settling it sets the limits again.
     pub fn lift(&self, scope: LimitScope<'_>) -> CommandResult {
-        self.for_each(scope, |share, _| set_enforced_limit(&self.root, share, None))
+        self.for_each(scope, |reconciler, order| reconciler.lift(order))
     }
 
     pub fn without<T>(
@@ -48,30 +50,30 @@ impl ShareLimits {
         // The node may be down. A limit that stays in force can only make the work fail.
         let lifted = self.lift(scope);
         let result = work();
-        let reinstated = self.for_each(scope, |share, limit| {
-            // A quota of btrfs counts deleted files until their transaction commits.
-            rustix::fs::syncfs(File::open(&self.root)?)?;
-            set_enforced_limit(&self.root, share, Some(limit))
-        });
+        let reinstated = self.for_each(scope, |reconciler, order| reconciler.reinstate(order));
         result.and_then(|value| lifted.and(reinstated).map(|()| value))
     }
 
     fn for_each(
         &self,
         scope: LimitScope<'_>,
-        set: impl Fn(&pb::Share, u64) -> CommandResult,
+        change: impl Fn(&mut Reconciler<'_>, &pb::LimitOrder) -> CommandResult,
     ) -> CommandResult {
-        let shares = self.shares()?;
-        for share in &shares {
-            let directory = share.path.trim_matches('/');
+        let orders =
+            block_on(async { Ok(connect(&self.config).await?.limit_orders(self.volume).await?) })?
+                .orders;
+        let mut reconciler = Reconciler::new(&self.root, orders.clone())?;
+        for order in orders.iter().filter(|order| order.limit.is_some()) {
             let is_in_scope = match scope {
                 LimitScope::Around(path) => {
-                    is_within(path, directory) || is_within(directory, path)
+                    is_within(path, &order.path) || is_within(&order.path, path)
                 }
-                LimitScope::VolumeRoot => directory.is_empty(),
+                LimitScope::VolumeRoot => order.path.is_empty(),
             };
-            if is_in_scope && let Some(limit) = directory_limit(&self.root, share, &shares) {
-                set(share, limit)?;
+            if is_in_scope {
+                change(&mut reconciler, order).map_err(|error| {
+                    anyhow!("cannot set the quota of \"/{}\": {error}", printable(&order.path))
+                })?;
             }
         }
         Ok(())

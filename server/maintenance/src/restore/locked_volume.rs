@@ -41,7 +41,7 @@ impl LockedVolume {
         }
     }
 
-    pub(super) fn try_lock(config: &NodeConfig, id: u64) -> anyhow::Result<Option<LockedVolume>> {
+    pub(crate) fn try_lock(config: &NodeConfig, id: u64) -> anyhow::Result<Option<LockedVolume>> {
         let status = block_on(async { Ok(read_status(config).await?) })?;
         let volume = ServedVolume::find(config, &status, id)?;
         let Some(host_lock) =

@@ -1,9 +1,10 @@
-//! `holdfast maintenance`: the service beside each node that sends notifications, and runs scrubs and backups.
+//! `holdfast maintenance`: the service beside each node that sends notifications, sets quotas, and runs scrubs and backups.
 //!
 //! The service is a separate process, so that it can report the end of its node, and so that the node needs no root.
 
 mod backup;
 mod jobs;
+mod limits;
 mod message;
 mod notifier;
 mod restores;
@@ -21,6 +22,7 @@ use holdfast_terminal::{CommandResult, block_on};
 use tokio::time::sleep;
 
 use self::backup::BackupScheduler;
+use self::limits::{LimitKeepers, ReconcileArguments};
 use self::notifier::Notifier;
 use self::restores::RestoreTidier;
 use crate::local_node::{MaintenanceArguments, connect, read_status};
@@ -28,7 +30,7 @@ use crate::mount_helper;
 use crate::scrub::{self, ScrubScheduler};
 use crate::state_directory::StateDirectory;
 
-const SERVE_HELP: &str = "Send notifications, and run the scheduled scrubs and backups.\n\n\
+const SERVE_HELP: &str = "Send notifications, set the quotas of shares, and run the scheduled scrubs and backups.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-maintenance.service. It also carries out \
     the restores and measurements that other hosts and the console ask for. Its settings are in the \
     section [maintenance], and a change takes effect without a restart. Give all hosts the same ones: they agree on \
@@ -38,9 +40,12 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
 pub enum MaintenanceCommand {
-    /// Send notifications, and run the scheduled scrubs and backups
+    /// Send notifications, set the quotas of shares, and run the scheduled scrubs and backups
     #[command(long_about = SERVE_HELP)]
     Serve(MaintenanceArguments),
+    /// Make the quotas of this host's volumes match the size limits of the shares
+    #[command(long_about = limits::RECONCILE_HELP)]
+    Reconcile(ReconcileArguments),
     /// Send a test message from this host, in each way that `[maintenance]` names
     TestNotification(MaintenanceArguments),
     /// What the service runs for each job of its node
@@ -55,6 +60,7 @@ pub fn run(command: MaintenanceCommand) -> CommandResult {
             block_on(serve(&arguments.config.path()?, &arguments.state))
         }
         MaintenanceCommand::Job(arguments) => crate::jobs::run_for_service(arguments),
+        MaintenanceCommand::Reconcile(arguments) => limits::reconcile(&arguments),
         MaintenanceCommand::TestNotification(arguments) => {
             block_on(test_notification(&arguments.config.path()?, &arguments.state))
         }
@@ -78,10 +84,12 @@ async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
     let mut scheduler = ScrubScheduler::default();
     let mut backups = BackupScheduler::default();
     let mut restores = RestoreTidier::default();
+    let mut limits = LimitKeepers::default();
     let mut logged_problems = Vec::new();
     loop {
         // A slip in the file must not silence the service, so the last good settings stay in force.
         let reloaded = load_config(file).map(|loaded| config = loaded);
+        let kept = limits.poll(file, &config);
         let status = read_status(&config).await;
         notifier.poll(&config, status.as_ref()).await;
         let scheduled = status.as_ref().map_or(Ok(()), |it| scheduler.poll(&config, state, it));
@@ -91,8 +99,9 @@ async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
         let reported =
             if has_joined { report(&config, state, &notifier, &restores).await } else { Ok(()) };
 
-        let errors =
-            [reloaded, scheduled, copied, tidied, reported].into_iter().filter_map(Result::err);
+        let errors = [reloaded, kept, scheduled, copied, tidied, reported]
+            .into_iter()
+            .filter_map(Result::err);
         let problems: Vec<String> = errors.map(|error| error.to_string()).collect();
         for problem in problems.iter().filter(|problem| !logged_problems.contains(*problem)) {
             tracing::error!("{problem}");

@@ -16,7 +16,7 @@ use super::plan::{ClusterPlan, PEER_PORT, PlannedHost};
 use super::record::{NodeOrigin, SetupRecord};
 
 const FIRST_USE: &str = "  holdfast user add NAME\n  \
-    holdfast share add NAME --path NAME --create-directory\n  \
+    holdfast share add NAME\n  \
     holdfast address add ADDRESS    # a free address, at which clients connect";
 const DRILL: &str = "  holdfast drill                  # tests a failover";
 

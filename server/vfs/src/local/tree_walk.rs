@@ -30,7 +30,7 @@ pub(super) fn for_each_object(
     visit_directory(root.as_fd(), is_excluded, visit)
 }
 
-fn visit_directory(
+pub(super) fn visit_directory(
     directory: BorrowedFd<'_>,
     is_excluded: &dyn Fn(&OsStr) -> bool,
     visit: &mut Visitor<'_>,

@@ -11,7 +11,7 @@ mod shares;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use holdfast_cluster::command::ClusterCommand;
+use holdfast_cluster::command::{ClusterCommand, ShareSettings};
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{FoldedName, Guid, Sid};
 
@@ -41,6 +41,10 @@ pub struct SettingsPlan {
     /// The plan's SIDs of new accounts assume this value of [`ClusterState::next_rid`].
     pub next_rid: u32,
     pub expected_users: ExpectedUsers,
+    /// The state after all steps.
+    pub after: ClusterState,
+    /// The shares whose directories are created if they are new.
+    pub created_directories: BTreeSet<String>,
 }
 
 /// One item, compared with the cluster.
@@ -75,6 +79,15 @@ impl PlanItem {
 }
 
 impl PlanStep {
+    /// The share that the step adds or changes.
+    pub fn share(&self) -> Option<&ShareSettings> {
+        match self.commands.first()? {
+            ClusterCommand::PutShare { settings, .. }
+            | ClusterCommand::ImportShare { settings, .. } => Some(settings),
+            _ => None,
+        }
+    }
+
     /// True if the commands must run after those that add users.
     pub fn needs_users(&self, expected: &ExpectedUsers) -> bool {
         self.commands.iter().any(|command| {
@@ -114,8 +127,14 @@ impl SettingsPlan {
         builder.plan_privileges();
         builder.plan_schedules();
         let expected_users = ExpectedUsers::new(state, &builder.dry_run.state, builder.cluster_id);
-        let plan =
-            SettingsPlan { steps: builder.steps, next_rid: state.next_rid(), expected_users };
+        builder.check_overlaps();
+        let plan = SettingsPlan {
+            created_directories: builder.created_directories(),
+            steps: builder.steps,
+            next_rid: state.next_rid(),
+            expected_users,
+            after: builder.dry_run.state,
+        };
         (plan, builder.problems)
     }
 

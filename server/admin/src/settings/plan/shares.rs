@@ -8,6 +8,7 @@ use holdfast_proto::types::{ShareId, Sid};
 
 use super::{PlanBuilder, PlanItem, PlanMode, PlanStep};
 use crate::built_in_names::{self, NameUse};
+use crate::overlaps;
 use crate::policy_values::check_single_pattern;
 use crate::settings::SettingsFile;
 use crate::settings::changes::differences;
@@ -51,9 +52,39 @@ impl PlanBuilder<'_> {
         }
     }
 
+    /// An import brings back what a cluster has had, so it refuses no overlap.
+    pub(super) fn check_overlaps(&mut self) {
+        if matches!(self.mode, PlanMode::Import { .. }) {
+            return;
+        }
+        let accepting =
+            self.file.shares.iter().filter(|share| share.settings().policy.allow_overlap);
+        let accepting: BTreeSet<&String> = accepting.map(|share| &share.name).collect();
+        for step in &self.steps {
+            if let Some(share) = step.share().filter(|share| !accepting.contains(&share.name))
+                && let Some(refusal) =
+                    overlaps::refusal(self.before, &self.dry_run.state, &share.name)
+            {
+                self.problems.push(step.item.problem("path", refusal));
+            }
+        }
+    }
+
+    /// As `share add` does, `apply` creates a directory with the share's name unasked. An import does not: the directories of an
+    /// exported cluster have existed, so a missing one means that its files are missing.
+    pub(super) fn created_directories(&self) -> BTreeSet<String> {
+        let is_apply = matches!(self.mode, PlanMode::Apply { .. });
+        let is_created = |share: &&ShareSection| {
+            share.create_directory
+                || is_apply && share.settings().path.trim_matches('/') == share.name
+        };
+        self.file.shares.iter().filter(is_created).map(|share| share.name.clone()).collect()
+    }
+
     /// Reports invalid settings, and replaces them by their defaults, so that the other checks can go on.
     fn checked_settings(&mut self, item: &PlanItem, share: &ShareSection) -> ShareSettings {
         let mut settings = share.settings();
+        settings.policy.allow_overlap &= overlaps::can_store_acceptance(self.before);
         let file_mode = ShareSettings { directory_mode: None, ..settings.clone() }.check_modes();
         settings.file_mode = self.check(item, "file_mode", file_mode).and(settings.file_mode);
         settings.directory_mode =

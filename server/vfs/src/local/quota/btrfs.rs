@@ -20,6 +20,11 @@ pub(in crate::local) const METADATA_MARGIN: u64 = 4 << 20;
 
 /// Words 2 and 3 are the UUID of the file system.
 const FS_INFO: Opcode = opcode::read::<[u64; 128]>(IOCTL_GROUP, 31);
+/// Words: the command, and a status.
+const QUOTA_CTL: Opcode = opcode::read_write::<[u64; 2]>(IOCTL_GROUP, 40);
+const QUOTA_CTL_ENABLE: u64 = 1;
+/// Words: flags, which are zero.
+const QUOTA_RESCAN: Opcode = opcode::write::<[u64; 8]>(IOCTL_GROUP, 44);
 /// Words: quota group (0 for that of the subvolume), flags, and four limits.
 const QGROUP_LIMIT: Opcode = opcode::read::<[u64; 6]>(IOCTL_GROUP, 43);
 
@@ -52,7 +57,7 @@ impl QuotaGroup {
         let limit = Some(self.figure("max_referenced")?).filter(|limit| *limit > 0);
         // New data is only reserved until its transaction commits.
         let used = self.figure("referenced")?.saturating_add(self.figure("rsv_data")?);
-        Some(DirectoryQuota { limit, used })
+        Some(DirectoryQuota { limit, used, is_counted: !self.is_inconsistent() })
     }
 
     /// The bytes that the subvolume refers to. None unless btrfs knows them.
@@ -93,7 +98,7 @@ pub(super) fn quota(directory: &OwnedFd) -> Result<DirectoryQuota, QuotaError> {
 /// True if btrfs may come to refuse a small change of the subvolume because of its limit, although no data is added.
 pub(in crate::local) fn may_reach_limit(subvolume: &OwnedFd) -> bool {
     let Ok(group) = QuotaGroup::of(subvolume) else { return false };
-    let Some(DirectoryQuota { limit: Some(limit), used }) = group.quota() else { return false };
+    let Some(DirectoryQuota { limit: Some(limit), used, .. }) = group.quota() else { return false };
     used.saturating_add(METADATA_MARGIN) > limit || group.is_inconsistent()
 }
 
@@ -113,6 +118,22 @@ pub(super) fn set_limit(directory: &OwnedFd, limit: Option<u64>) -> Result<(), Q
         Ok(_) => rustix::fs::syncfs(directory).map_err(storage_error),
         Err(Errno::PERM) => Err(QuotaError::NeedsRoot),
         Err(Errno::NOTCONN) => Err(QuotaError::Disabled),
+        Err(errno) => Err(storage_error(errno)),
+    }
+}
+
+/// Turns quotas on, or has btrfs count anew if they are on. The count goes on in the background. Needs root.
+pub fn start_counting(subvolume: &OwnedFd) -> Result<(), QuotaError> {
+    if !contains(subvolume)? {
+        return Err(QuotaError::Unsupported);
+    }
+    let started = match QuotaGroup::of(subvolume).map_err(storage_error)?.read("enabled") {
+        Some(1) => ioctl::<QUOTA_RESCAN>(subvolume, &[]),
+        _ => ioctl::<QUOTA_CTL>(subvolume, &[QUOTA_CTL_ENABLE]),
+    };
+    match started {
+        Ok(_) | Err(Errno::INPROGRESS) => Ok(()),
+        Err(Errno::PERM) => Err(QuotaError::NeedsRoot),
         Err(errno) => Err(storage_error(errno)),
     }
 }

@@ -3,11 +3,15 @@
 pub(super) mod btrfs;
 pub mod projects;
 
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 
+use holdfast_system::mounts::MountTable;
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::Errno;
 
+pub use self::btrfs::start_counting;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::volume::VolumeState;
@@ -21,15 +25,10 @@ const CEPH_USAGE: &str = "ceph.dir.rbytes";
 impl VolumeState {
     pub(super) fn quota(&self, path: &VolumePath) -> Result<DirectoryQuota, QuotaError> {
         let directory = self.open_quota_directory(path)?;
-        if btrfs::contains(&directory)? {
-            return btrfs::quota(&directory);
-        }
-        if self.has_metadata_in_memory {
+        if self.has_metadata_in_memory && !btrfs::contains(&directory)? {
             return projects::quota(&directory, self.root())?.ok_or(QuotaError::Unsupported);
         }
-        let used = number_attribute(&directory, CEPH_USAGE)?.ok_or(QuotaError::Unsupported)?;
-        let limit = number_attribute(&directory, CEPH_LIMIT)?.filter(|limit| *limit > 0);
-        Ok(DirectoryQuota { limit, used })
+        directory_quota(&directory)
     }
 
     pub(super) fn set_quota(
@@ -43,6 +42,50 @@ impl VolumeState {
     fn open_quota_directory(&self, path: &VolumePath) -> Result<OwnedFd, QuotaError> {
         self.open_path(path, OFlags::RDONLY | OFlags::DIRECTORY).map_err(storage_error)
     }
+}
+
+/// How the storage limits a directory.
+pub enum QuotaMeans {
+    /// By [`set_directory_limit`].
+    Directories,
+    /// By a project of XFS.
+    Projects { mount_point: PathBuf },
+    /// The reason, with the remedy.
+    Missing(&'static str),
+}
+
+impl QuotaMeans {
+    /// For the directory at `path` of the volume at `root`, which need not exist yet. Blocks.
+    pub fn of(root: &Path, path: &VolumePath) -> io::Result<QuotaMeans> {
+        let mounts = MountTable::mounted().map_err(io::Error::other)?;
+        let mount = mounts.entry_containing(&root.canonicalize()?.join(path.as_str()));
+        Ok(match mount.map(|mount| (mount, mount.fs_type.as_str())) {
+            Some((mount, "xfs")) if !mount.has_option("prjquota") => QuotaMeans::Missing(
+                "this XFS enforces no project quotas. Mount it with the option prjquota",
+            ),
+            // The server's own directories are there, whose files must move to and from all projects.
+            Some((_, "xfs")) if path.is_root() => QuotaMeans::Missing(
+                "XFS limits only directories below the root of a volume. Remove the limit",
+            ),
+            Some((mount, "xfs")) => QuotaMeans::Projects { mount_point: mount.mount_point.clone() },
+            Some((_, kind)) if kind == "btrfs" || kind.contains("ceph") || kind == "fuse" => {
+                QuotaMeans::Directories
+            }
+            _ => QuotaMeans::Missing(
+                "that takes CephFS, btrfs, or XFS with the mount option prjquota. Remove the limit",
+            ),
+        })
+    }
+}
+
+/// The quota of a subvolume of btrfs, or of a directory of CephFS. Blocks.
+pub fn directory_quota(directory: &OwnedFd) -> Result<DirectoryQuota, QuotaError> {
+    if btrfs::contains(directory)? {
+        return btrfs::quota(directory);
+    }
+    let used = number_attribute(directory, CEPH_USAGE)?.ok_or(QuotaError::Unsupported)?;
+    let limit = number_attribute(directory, CEPH_LIMIT)?.filter(|limit| *limit > 0);
+    Ok(DirectoryQuota { limit, used, is_counted: true })
 }
 
 /// Sets or removes the quota of a subvolume of btrfs, or of a directory of CephFS. Blocks.

@@ -5,14 +5,13 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
 
 use rustix::fs::{IFlags, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, opcode};
 
 use super::storage_error;
-use crate::local::tree_walk::for_each_object;
+use crate::local::tree_walk::visit_directory;
 use crate::local::volume::{XFS_MAGIC, has_file_system_type};
 use crate::{DirectoryQuota, QuotaError};
 
@@ -77,13 +76,8 @@ pub fn leave_project(object: BorrowedFd<'_>) -> Result<(), Errno> {
     set_project(object, 0, false)
 }
 
-/// The project of which a directory is the top. None if it has none, or that of its parent.
-pub fn own_project(directory: &Path) -> io::Result<Option<u32>> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    Ok(own_project_of(&rustix::fs::open(directory, flags, Mode::empty())?)?)
-}
-
-fn project_of(directory: BorrowedFd<'_>) -> Result<Option<u32>, Errno> {
+/// The project that a directory passes on to its entries, if any.
+pub fn project_of(directory: BorrowedFd<'_>) -> Result<Option<u32>, Errno> {
     // Other file systems may not know the call for the project.
     match rustix::fs::ioctl_getflags(directory) {
         Ok(flags) if flags.contains(IFlags::PROJECT_INHERIT) => inherited_project(directory),
@@ -91,7 +85,8 @@ fn project_of(directory: BorrowedFd<'_>) -> Result<Option<u32>, Errno> {
     }
 }
 
-fn own_project_of(directory: &OwnedFd) -> Result<Option<u32>, Errno> {
+/// The project of which a directory is the top. None if it has none, or that of its parent.
+pub fn own_project(directory: &OwnedFd) -> Result<Option<u32>, Errno> {
     let Some(project) = project_of(directory.as_fd())? else { return Ok(None) };
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let parents_project = match rustix::fs::openat(directory, "..", flags, Mode::empty()) {
@@ -102,10 +97,18 @@ fn own_project_of(directory: &OwnedFd) -> Result<Option<u32>, Errno> {
 }
 
 /// Gives a project to a directory and everything below it, except symbolic links and special files, which cannot be opened.
-/// Blocks, and calls `on_object` for each object.
-pub fn assign(tree: &Path, project: u32, mut on_object: impl FnMut()) -> io::Result<()> {
-    for_each_object(tree, &|_| false, &mut |object, is_directory| {
-        on_object();
+/// Objects keep a project for which `is_kept` is true. Blocks, and calls `on_object` before each object.
+pub fn assign(
+    tree: &OwnedFd,
+    project: u32,
+    is_kept: fn(u32) -> bool,
+    mut on_object: impl FnMut() -> io::Result<()>,
+) -> io::Result<()> {
+    visit_directory(tree.as_fd(), &|_| false, &mut |object, is_directory| {
+        on_object()?;
+        if is_kept(ioctl::<GET_ATTRIBUTES>(object, ProjectAttributes::default())?.project) {
+            return Ok(());
+        }
         Ok(set_project(object, project, is_directory)?)
     })
 }
@@ -115,7 +118,7 @@ pub(super) fn quota(
     directory: &OwnedFd,
     root: BorrowedFd<'_>,
 ) -> Result<Option<DirectoryQuota>, QuotaError> {
-    if own_project_of(directory).map_err(storage_error)?.is_none() {
+    if own_project(directory).map_err(storage_error)?.is_none() {
         return Ok(None);
     }
     let own = rustix::fs::fstatvfs(directory).map_err(storage_error)?;
@@ -123,5 +126,6 @@ pub(super) fn quota(
     Ok((own.f_blocks < whole.f_blocks).then(|| DirectoryQuota {
         limit: Some(own.f_blocks * own.f_frsize),
         used: own.f_blocks.saturating_sub(own.f_bfree) * own.f_frsize,
+        is_counted: true,
     }))
 }

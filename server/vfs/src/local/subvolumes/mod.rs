@@ -70,7 +70,12 @@ pub fn keep_reserve(root: &Path) -> io::Result<()> {
 /// Needs only the right to write to the parent.
 pub fn create(path: &Path) -> io::Result<()> {
     let (parent, name) = open_parent(path)?;
-    Ok(Reserve::draw_for(Purpose::Creation, &parent, || calls::create_in(&parent, &name))?)
+    Ok(create_in(&parent, &name)?)
+}
+
+/// `parent` must be on btrfs.
+pub(super) fn create_in(parent: &OwnedFd, name: &str) -> Result<(), Errno> {
+    Reserve::draw_for(Purpose::Creation, parent, || calls::create_in(parent, name))
 }
 
 /// The copy has a [placeholder](is_placeholder) for each nested subvolume. A copy that root makes has no size limit.

@@ -1,36 +1,63 @@
-//! Explains after `share add` which users may add files to the share's directory.
+//! Explains what the node, and which users, may do in the directory of a share.
 
+use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use holdfast_admin::pb;
-use holdfast_terminal::node_account::{FULL_DIRECTORY_ACCESS, NodeAccount, is_denied};
 use holdfast_vfs::unix_rights::UnixAccount;
-use rustix::fs::Access;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+use rustix::process::{getegid, geteuid};
+
+/// The access that listing a directory and creating files in it take.
+pub const FULL_DIRECTORY_ACCESS: Access =
+    Access::READ_OK.union(Access::WRITE_OK).union(Access::EXEC_OK);
 
 /// The rule for files without an access control list.
 const UNIX_PERMISSIONS_RULE: &str = "Files and directories that keep no access control list are judged by owner, mode and POSIX ACL. For \
     that, a user of the cluster counts as the user of the same name on the node's host";
 
+/// True if permissions deny this access to the calling thread. Other errors, such as a missing path, are left to the
+/// checks that name them.
+pub fn is_denied(path: &Path, access: Access) -> bool {
+    accessat(CWD, path, access, AtFlags::EACCESS) == Err(Errno::ACCESS)
+}
+
+/// The user's name, or its id if the host has no name for it. `chown` takes both.
+pub fn account_name(user: u32) -> String {
+    uzers::get_user_by_uid(user)
+        .map_or_else(|| user.to_string(), |user| user.name().display().to_string())
+}
+
+pub(crate) fn own_account() -> String {
+    account_name(geteuid().as_raw())
+}
+
+/// What to do about a directory in which the node cannot create files.
+pub fn write_remedy(account: &impl Display, directory: &Path) -> String {
+    format!(
+        "run `chown {account}: {}`, or run the node as root (docs/setup.md, \"The node's user\")",
+        directory.display()
+    )
+}
+
 /// What clients cannot do because the node itself may not. The calling thread must have the node's ids.
-pub fn node_problem(account: &NodeAccount, directory: &Path, share: &pb::Share) -> Option<String> {
+pub fn node_problem(account: &impl Display, directory: &Path, read_only: bool) -> Option<String> {
     if is_denied(directory, Access::READ_OK | Access::EXEC_OK) {
         return Some(format!(
             "no client can use it, because the node's user {account} may not read it"
         ));
     }
-    (!share.read_only && is_denied(directory, FULL_DIRECTORY_ACCESS)).then(|| {
+    (!read_only && is_denied(directory, FULL_DIRECTORY_ACCESS)).then(|| {
         format!("no client can add files, because the node's user {account} may not write to it")
     })
 }
 
-/// Returns the rule. If the directory lies on this host and is restricted, this also names who may
-/// add files to it.
-pub fn explain(account: &NodeAccount, directory: Option<&Path>) -> String {
-    let restriction = directory.and_then(|directory| {
-        let metadata = std::fs::metadata(directory).ok()?;
+/// Returns the rule. If the directory is restricted, this also names who may add files to it. Runs in the node.
+pub(crate) fn explain(account: &str, directory: &Path) -> String {
+    let restriction = std::fs::metadata(directory).ok().and_then(|metadata| {
         let owner = UnixAccount { user: metadata.uid(), group: metadata.gid() };
-        let node = UnixAccount { user: account.user_id(), group: account.group_id() };
+        let node = UnixAccount { user: geteuid().as_raw(), group: getegid().as_raw() };
         Some(format!(
             "\n{} {}. To let all users of the share do so, give it to the node's user (`chown {account}:`)",
             directory.display(),

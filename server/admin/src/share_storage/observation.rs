@@ -1,0 +1,185 @@
+//! Compares the directories and quotas of a volume with the log. Reading them needs no privileges, so `status` shows what the
+//! storage does, whether or not the root service runs, and whatever it believes.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use holdfast_cluster::shared_ticks;
+use holdfast_node::Node;
+use holdfast_proto::types::VolumeId;
+use holdfast_system::size::format_bytes;
+use holdfast_vfs::{DirectoryQuota, QuotaError, VfsError, VolumePath};
+
+use super::directory::is_missing;
+use super::orders::{directory_of, wanted_limits};
+use super::watch::VolumeWatch;
+use crate::pb::{self, share_condition::Kind};
+use crate::service::JoinedNode;
+
+const OBSERVATION_INTERVAL: Duration = Duration::from_secs(4);
+/// The storage refuses a write that would exceed the limit, so a full share has a little space left.
+const FULL_BELOW_BYTES_MAX: u64 = 64 << 20;
+
+/// Runs until the process exits, and must be started after the join.
+pub async fn monitor_shares(joined: Arc<OnceLock<JoinedNode>>) {
+    while let Some(joined) = joined.get() {
+        let volumes = served_volumes(&joined.node);
+        joined.limits.retain(&volumes);
+        futures::future::join_all(volumes.into_iter().map(|volume| observe(joined, volume))).await;
+        shared_ticks::sleep(OBSERVATION_INTERVAL).await;
+    }
+}
+
+/// A drained node must not touch the storage.
+fn served_volumes(node: &Node) -> Vec<VolumeId> {
+    let mut volumes: Vec<VolumeId> = node.storage_health.volumes().into_iter().collect();
+    volumes.retain(|id| node.storage_health.serves(*id) && !node.service.is_draining());
+    volumes
+}
+
+/// The present conditions, unless a pass is still to change them.
+pub(super) async fn check(joined: &JoinedNode, volume: VolumeId) -> pb::ShareStorageReply {
+    let now = joined.node.clock.boot();
+    let watch = joined.limits.of(volume);
+    let has_service = joined.limits.has_service(now);
+    let progress = watch.progress(now).unwrap_or_default().to_owned();
+    let is_pending = !progress.is_empty()
+        || has_service && watch.is_behind(&wanted_limits(&joined.cluster.state(), volume));
+    let conditions = if is_pending { Vec::new() } else { observe(joined, volume).await };
+    pb::ShareStorageReply { conditions, is_pending, progress, has_service, ..Default::default() }
+}
+
+/// Also records the result for the status.
+pub(crate) async fn observe(joined: &JoinedNode, volume: VolumeId) -> Vec<pb::ShareCondition> {
+    let node = &*joined.node;
+    let state = node.cluster.state();
+    let wanted = wanted_limits(&state, volume);
+    let observer = Observer { joined, volume, watch: joined.limits.of(volume) };
+    let mut conditions = Vec::new();
+    for share in state.configured_shares().filter(|share| share.settings.volume == volume) {
+        let path = directory_of(&share.settings);
+        let limit = share.settings.policy.size_limit.and(wanted.get(path).copied());
+        if let Some(condition) = observer.judge_share(path, limit).await {
+            conditions.push(pb::ShareCondition { share: share.settings.name.clone(), ..condition });
+        }
+    }
+    for change in
+        observer.watch.changes.values().filter(|change| !wanted.contains_key(&change.path))
+    {
+        conditions.extend(observer.judge_removal(change).await);
+    }
+    // The status has room only for the first ones.
+    conditions.sort_by_key(|condition| condition.kind);
+    joined.limits.set_conditions(volume, conditions.clone());
+    conditions
+}
+
+struct Observer<'j> {
+    joined: &'j JoinedNode,
+    volume: VolumeId,
+    watch: VolumeWatch,
+}
+
+impl Observer<'_> {
+    /// Fails as the directory's lookup does. None if no quota is asked for.
+    async fn look(
+        &self,
+        path: &str,
+        reads_quota: bool,
+    ) -> Result<Option<DirectoryQuota>, QuotaError> {
+        let node = &self.joined.node;
+        let path = VolumePath::parse(path)?;
+        // The permit comes first: a volume that is held while the node has no lease could not be given up.
+        let permit = node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
+        let volume = node.volume(self.volume).ok_or(VfsError::Unavailable)?;
+        volume.with(&permit).share_root(node.issuer(), &path).await?;
+        if !reads_quota {
+            return Ok(None);
+        }
+        volume.with(&permit).quota(node.issuer(), &path).await.map(Some)
+    }
+
+    fn condition(&self, kind: Kind, path: &str) -> pb::ShareCondition {
+        let path = path.to_owned();
+        pb::ShareCondition { volume: self.volume.0, path, kind: kind.into(), ..Default::default() }
+    }
+
+    async fn judge_share(&self, path: &str, limit: Option<u64>) -> Option<pb::ShareCondition> {
+        let found = self.look(path, limit.is_some()).await;
+        if matches!(&found, Err(QuotaError::Storage(error)) if is_missing(error)) {
+            return Some(self.condition(Kind::MissingDirectory, path));
+        }
+        let limit = limit?;
+        let cause = match found {
+            Ok(quota) => match quota? {
+                quota if quota.has_limit(limit) && quota.is_counted => {
+                    return self.judge_use(path, limit, quota.used);
+                }
+                quota if quota.has_limit(limit) => "btrfs calls its quotas inconsistent".to_owned(),
+                DirectoryQuota { limit: Some(other), .. } => {
+                    format!("its quota is {}", format_bytes(other))
+                }
+                DirectoryQuota { limit: None, .. } => "it has no quota".to_owned(),
+            },
+            // The health of the volume is reported separately.
+            Err(QuotaError::Storage(VfsError::Unavailable)) => return None,
+            Err(QuotaError::Unsupported) if self.exceeds_volume(limit) => return None,
+            Err(error) => error.to_string(),
+        };
+        let reason = self.reason(path, &cause);
+        Some(pb::ShareCondition { reason, limit, ..self.condition(Kind::Unenforced, path) })
+    }
+
+    /// Nobody can reach such a limit, and XFS does not show it.
+    fn exceeds_volume(&self, limit: u64) -> bool {
+        let node = &self.joined.node;
+        let space = node.volume_conditions.get(self.volume, node.clock.boot()).space;
+        space.is_some_and(|space| limit >= space.total)
+    }
+
+    fn judge_use(&self, path: &str, limit: u64, used: u64) -> Option<pb::ShareCondition> {
+        let available = limit.saturating_sub(used);
+        let kind = match available {
+            _ if available < FULL_BELOW_BYTES_MAX.min(limit / 50) => Kind::Full,
+            _ if available <= limit / 10 => Kind::NearlyFull,
+            _ => return None,
+        };
+        Some(pb::ShareCondition { limit, available, ..self.condition(kind, path) })
+    }
+
+    async fn judge_removal(&self, change: &pb::LimitOrder) -> Option<pb::ShareCondition> {
+        let path = &change.path;
+        let limit = change.former_limit?;
+        match self.look(path, true).await {
+            Ok(Some(quota)) if quota.has_limit(limit) => {
+                let reason = self.reason(path, "its limit was removed");
+                Some(pb::ShareCondition { reason, limit, ..self.condition(Kind::StaleQuota, path) })
+            }
+            Ok(_) => {
+                self.joined.limits.forget_removal(self.volume, path);
+                None
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// What the service has found is more exact than the `cause` that the node sees.
+    fn reason(&self, path: &str, cause: &str) -> String {
+        let now = self.joined.node.clock.boot();
+        let node = self.joined.cluster.incarnation().node.0;
+        if let Some(obstacle) = self.watch.obstacles.get(path) {
+            obstacle.clone()
+        } else if self.watch.progress(now).is_some() {
+            "files are being counted for a quota".to_owned()
+        } else if !self.joined.limits.has_service(now) {
+            format!(
+                "{cause}, and no maintenance service runs on the host of node {node}. Start holdfast-maintenance.service \
+                 there, or run `holdfast maintenance reconcile` as root"
+            )
+        } else if self.watch.failure.is_empty() {
+            format!("{cause}. The maintenance service of node {node} is about to correct that")
+        } else {
+            self.watch.failure.clone()
+        }
+    }
+}
