@@ -254,7 +254,22 @@ def fill_limited_share(lab):
     run("sysctl", "-w", "net.ipv4.ip_forward=1")
     first.run(f"ip route add {LINK}.0/24 via {own_address_towards(first)}")
     check_size_on_mount(first.address, f"username={USER},password={PASSWORD}")
-    return Result("size-limit", "every node shows the limit, and refuses a write beyond it", True)
+    restore_lost_quota(lab)
+    return Result("size-limit", "every node shows the limit and refuses a write beyond it; a lost quota returns", True)
+
+
+def restore_lost_quota(lab):
+    first, second, third = lab.hosts
+    attribute = '"/srv/holdfast/limited", "ceph.quota.max_bytes"'
+
+    def quota():
+        return int(second.run(f"python3 -c 'import os; print(int(os.getxattr({attribute})))' || echo 0").stdout)
+
+    assert "is enforced" in third.run("holdfast share set limited --size-limit 64MiB").stdout
+    first.run(f"""python3 -c 'import os; os.setxattr({attribute}, b"0")'""")
+    until("the quota is back", lambda: quota() == 64 << 20, 30)
+    third.run("holdfast share set limited --size-limit none")
+    until("the quota is removed", lambda: quota() == 0, 30)
 
 
 def follow_manual(lab):
