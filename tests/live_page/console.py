@@ -38,7 +38,7 @@ def enable_consoles(cluster, port):
     run(*request.split(), "-keyout", key, "-out", certificate)
     for node in (2, 3, 1):
         file = cluster.node_dir(node) / "node.toml"
-        before = file.read_text()
+        before = re.sub(r"\[console\]\nlisten = .*\n", "", file.read_text())
         file.write_text(f'{before}\n[console]\nlisten = "192.0.2.1:{port}"\n')
         checked = subprocess.run([binary(), "config", "check", "-c", file], capture_output=True, text=True, check=False)
         assert checked.returncode and "unencrypted" in checked.stderr + checked.stdout, checked
@@ -62,7 +62,7 @@ def check_guards(cluster, port, token):
     assert status(token, Origin="http://other.example") == 403
     assert status(token, Host="other.example") == 403
     assert status(token, '{"begin_fault": "2"}') == 400
-    assert status(token, " " * 5000) == 413
+    assert status(token, " " * 66_000) == 413
     holdfast(cluster, "console", "remove-token", "viewer", node=3)
     assert [status(viewer) for _ in range(6)] == [401] * 5 + [429]
     assert status(token) == 200, "wrong tokens from the same address lock a valid one out"
@@ -130,7 +130,15 @@ class ConsoleTest:
                 self.page.screenshot(path=self.pictures / f"{name}-{device}.png", full_page=name == "failover")
 
     def go_to(self, name):
-        self.page.get_by_role("link", name=name).click()
+        self.page.get_by_role("navigation").get_by_role("link", name=name).click()
+
+    def operate(self, button):
+        """Presses the button of a row, and confirms."""
+        dialog = self.page.get_by_role("dialog")
+        button.click()
+        dialog.locator("button.primary, button.danger").click()
+        expect(dialog.get_by_role("status")).to_have_attribute("data-outcome", "done")
+        dialog.get_by_role("button", name="Close").click()
 
     def log_on(self, token):
         self.page.get_by_label("Token").fill(token)
@@ -149,8 +157,8 @@ class ConsoleTest:
         expect(page.locator("#count")).to_contain_text("page 2 of")
         page.get_by_label("Filter").fill("ONERROR")
         expect(page.locator("#files tbody td:first-child")).to_have_text([f"demo/{MARKUP}"])
-        page.get_by_role("button", name="Close").click()
-        expect(page.locator("#count")).to_have_text("0 in all, page 1 of 1")
+        self.operate(page.get_by_role("button", name="Close"))
+        expect(page.locator("#count")).to_have_text("0 in all")
         refused(lambda: handle.write(0, b"x"), FILE_CLOSED)
         page.get_by_label("Filter").fill("")
         owner.drop()
@@ -177,7 +185,7 @@ class ConsoleTest:
         assert handle.read(0, 5) == b"saved"
         expect(page.locator("#failovers")).to_contain_text("handles reconnected: 1; closed or expired: 0")
         expect(page.locator("#failovers")).to_contain_text("has restarted")
-        expect(page.locator("h1")).to_have_text("All nodes are healthy.")
+        expect(page.locator("#headline")).to_have_text("All nodes are healthy.")
         expect(page.locator("#peak")).to_have_text(re.compile(r"peak: (?!0\. ).* Failovers \(dashed\): 1"))
         expect(page.locator("#nodes td[data-label=Version]")).to_have_text([re.compile(r"\d+\.\d+")] * 3)
         self.picture("failover")
@@ -191,21 +199,21 @@ class ConsoleTest:
         (volume_of(cluster) / "gone").rmdir()
         self.go_to("Shares")
         expect(page.locator("#shares td[data-label=Free]").first).to_have_text(re.compile(r"[\d.]+ [KMGT]iB"))
-        expect(page.locator("#shares .problem")).to_contain_text("its free space is unknown")
+        expect(page.locator("#shares .problem").first).to_contain_text("its free space is unknown")
         self.picture("shares")
 
     def actions(self, count):
         page = self.page
         self.go_to("Sessions")
         session = page.locator("#sessions tbody", has=page.get_by_role("cell", name=str(count), exact=True))
-        session.get_by_role("button", name="End").click()
+        self.operate(session.get_by_role("button", name="End"))
         expect(session).to_have_count(0)
         self.go_to("Cluster")
-        page.get_by_role("button", name="Drain").nth(2).click()
-        expect(page.locator("h1[data-health=WARNING] code")).to_have_text("holdfast node resume 3")
+        self.operate(page.get_by_role("button", name="Drain").nth(2))
+        expect(page.locator("[data-health=WARNING] #headline code")).to_have_text("holdfast node resume 3")
         self.picture("warning")
-        wait_until("node 3 takes no clients", lambda: not self.cluster.listens(3))
-        page.get_by_role("button", name="Resume").click()
+        assert not self.cluster.listens(3)
+        self.operate(page.get_by_role("button", name="Resume"))
         self.cluster.wait_all()
         audit = self.cluster.node_dir(1) / "audit/audit.jsonl"
         wait_until("four actions are audited", lambda: audit.read_text().count("console:alice") == 4)
@@ -220,7 +228,6 @@ def main():
     with DevCluster() as cluster, sync_playwright() as playwright:
         port = free_port()
         enable_consoles(cluster, port)
-        holdfast(cluster, "audit", "set", "administration")
         token = holdfast(cluster, "console", "add-token", "alice").strip()
         check_guards(cluster, port, token)
         check_proxy(cluster, port, token)
@@ -230,7 +237,7 @@ def main():
         problems = []
         page.on("pageerror", lambda error: problems.append(error))
         page.on("request", lambda request: request.url.startswith(address) or problems.append(request.url))
-        page.on("dialog", lambda dialog: dialog.accept() if dialog.type == "confirm" else problems.append(dialog))
+        page.on("dialog", lambda dialog: problems.append(dialog))
         page.goto(address)
         test = ConsoleTest(cluster, page, arguments.pictures)
         test.log_on("wrong")

@@ -172,14 +172,14 @@ impl<'a> PrincipalResolver<'a> {
     }
 }
 
-/// The command for a change that an administrator requests.
-pub(super) async fn change_command(
+/// The entries for the names of a request, and the other SIDs of the same accounts, whose entries those replace.
+pub(super) async fn new_entries(
     node: &Node,
-    request: pb::ChangeShareAccessRequest,
-) -> Result<ClusterCommand, Status> {
+    request: &pb::ChangeShareAccessRequest,
+) -> Result<(Vec<ShareEntry>, Vec<Sid>), Status> {
     let state = node.cluster.state();
     let resolver = PrincipalResolver::new(&state, node)?;
-    resolver.look_up(node, request.names.iter().chain(&request.removed), [].iter()).await;
+    resolver.look_up(node, request.names.iter(), [].iter()).await;
     let access = AccessMask(request.access) & AccessMask::FILE_ALL;
     let mut entries = Vec::new();
     let mut removed = Vec::new();
@@ -187,7 +187,6 @@ pub(super) async fn change_command(
         for meaning in built_in_names::meanings(&state, name, NameUse::of_entry(request.denied)) {
             let mut sids = resolver.sids_of_meaning(&meaning)?;
             entries.push(ShareEntry { sid: sids.remove(0), access, denied: request.denied });
-            // The new entry also replaces those for the account's other SIDs.
             removed.extend(sids);
         }
     }
@@ -196,6 +195,31 @@ pub(super) async fn change_command(
     }
     entries.sort_by(|a, b| a.sid.cmp(&b.sid));
     entries.dedup();
+    Ok((entries, removed))
+}
+
+/// The entries of a new share. None of them is a denial, and there is at least one: without any, every user could use the share.
+pub(super) async fn first_entries(
+    node: &Node,
+    request: &pb::ChangeShareAccessRequest,
+) -> Result<Vec<ShareEntry>, Status> {
+    if request.denied || request.names.is_empty() {
+        return Err(Status::invalid_argument(
+            "name at least one user or group who may use the new share",
+        ));
+    }
+    Ok(new_entries(node, request).await?.0)
+}
+
+/// The command for a change that an administrator requests.
+pub(super) async fn change_command(
+    node: &Node,
+    request: pb::ChangeShareAccessRequest,
+) -> Result<ClusterCommand, Status> {
+    let (entries, mut removed) = new_entries(node, &request).await?;
+    let state = node.cluster.state();
+    let resolver = PrincipalResolver::new(&state, node)?;
+    resolver.look_up(node, request.removed.iter(), [].iter()).await;
     let subject = format!("share \"{}\"", request.share);
     let share = state
         .share_by_name(&request.share)

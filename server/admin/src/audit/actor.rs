@@ -47,17 +47,17 @@ impl AuditActor {
     }
 
     /// Attributes the actions of `request` to a token of the console.
-    pub(crate) async fn in_console<T>(
+    pub(crate) fn in_console<F: Future>(
         token: &str,
         client: std::net::IpAddr,
-        request: impl Future<Output = T>,
-    ) -> T {
+        request: F,
+    ) -> TaskLocalFuture<AuditActor, F> {
         let actor = AuditActor {
             user: format!("console:{token}"),
             client: client.to_string(),
             ..AuditActor::default()
         };
-        CONSOLE_ACTOR.scope(actor, request).await
+        CONSOLE_ACTOR.scope(actor, request)
     }
 
     pub(crate) fn is_console(&self) -> bool {

@@ -1,17 +1,25 @@
-//! The requests of the console's page. Actions use the handlers of the admin protocol, with their checks and audit records.
+//! The requests of the console's page, and which token may make each.
+
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use holdfast_cluster::clock::HostClock;
-use holdfast_cluster::command::ConsoleToken;
 use holdfast_cluster::ports::Clock;
+use holdfast_cluster::state::ClusterState;
 use holdfast_node::open_files::{self, SuspectedHolderPolicy};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::{Request, Status};
 
+use super::accounts::{self, UserQuery};
+use super::changes::{AnyChange, Attempt, NodeChange, Outcome, Progress, number_from_string};
 use super::tables::{self, TableQuery};
-use super::{ConsoleServer, overview, shares};
+use super::tokens::Role;
+use super::volume_queries::VolumeQuery;
+use super::{ConsoleServer, overview, protection, shares};
+use crate::AuditActor;
 use crate::pb::{self, admin_server::Admin};
-use crate::refusals::submit_error_status;
+use crate::refusals::read_error_status;
 use crate::service::run_blocking;
 use crate::sessions::collect_client_reports;
 
@@ -24,44 +32,73 @@ pub(super) enum ApiRequest {
     Files(TableQuery),
     /// Moves delegated opens into the log, so that `Files` has them. This slows clients, so the page does not repeat it.
     RecallDelegations,
-    DrainNode(#[serde(deserialize_with = "id_from_string")] u64),
-    ResumeNode(#[serde(deserialize_with = "id_from_string")] u64),
-    CloseFile(#[serde(deserialize_with = "id_from_string")] u64),
-    CloseSession(#[serde(deserialize_with = "id_from_string")] u64),
+
+    Users(UserQuery),
+    Groups(TableQuery),
+    Share(String),
+    Snapshots,
+    Protection,
+    Volume(VolumeQuery),
+
+    /// The page repeats it with the same attempt while that is running.
+    Preview {
+        change: AnyChange,
+        attempt: Attempt,
+    },
+    Apply {
+        change: AnyChange,
+        attempt: Attempt,
+    },
+    /// Asks for the outcome of an attempt, which may have gone to another node, or to none.
+    Follow {
+        change: AnyChange,
+        attempt: Attempt,
+    },
+
+    // The page of release 0.5 sends these, and may still be open after an update.
+    DrainNode(#[serde(deserialize_with = "number_from_string")] u64),
+    ResumeNode(#[serde(deserialize_with = "number_from_string")] u64),
+    CloseFile(#[serde(deserialize_with = "number_from_string")] u64),
+    CloseSession(#[serde(deserialize_with = "number_from_string")] u64),
 }
 
-/// JavaScript's numbers have only 53 bits.
-fn id_from_string<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+/// Who has sent a request.
+pub(super) struct Caller {
+    pub token: String,
+    pub role: Role,
+    pub address: IpAddr,
 }
 
 impl ApiRequest {
-    /// True if the request needs an administrator's token.
-    pub fn is_action(&self) -> bool {
-        !matches!(
-            self,
-            ApiRequest::Overview
-                | ApiRequest::Shares(_)
-                | ApiRequest::Sessions(_)
-                | ApiRequest::Files(_)
-                | ApiRequest::RecallDelegations
-        )
+    pub fn required_role(&self) -> Role {
+        use ApiRequest::*;
+        match self {
+            Overview | Shares(_) | Sessions(_) | Files(_) | RecallDelegations => Role::ReadOnly,
+            DrainNode(_) | ResumeNode(_) | CloseFile(_) | CloseSession(_) => Role::Operator,
+            Users(_) | Groups(_) | Share(_) | Snapshots | Protection | Volume(_) => {
+                Role::Administrator
+            }
+            Preview { change, .. } | Apply { change, .. } | Follow { change, .. } => {
+                change.required_role()
+            }
+        }
     }
 
-    pub async fn run(self, server: &ConsoleServer, token: &ConsoleToken) -> Result<Value, Status> {
+    /// Only the views that help to find out why there is no quorum work without one.
+    pub fn needs_quorum(&self) -> bool {
+        self.required_role() > Role::ReadOnly || matches!(self, ApiRequest::RecallDelegations)
+    }
+
+    pub async fn run(
+        self,
+        server: &ConsoleServer,
+        state: Arc<ClusterState>,
+        caller: &Caller,
+    ) -> Result<Value, Status> {
         let service = &*server.service;
-        let done = |_| json!({ "done": true });
         match self {
-            ApiRequest::Overview => {
-                let status = service.status(Request::new(pb::StatusRequest {})).await?.into_inner();
-                let mut overview =
-                    overview::build(&status, &service.local_state().unwrap_or_default());
-                overview["failovers"] = server.failovers.lock().to_json(HostClock.wall());
-                overview["activity"] = server.activity.lock().to_json(HostClock.boot());
-                overview["read_only"] = token.read_only.into();
-                Ok(overview)
-            }
-            ApiRequest::Shares(query) => Ok(shares::list(&service.joined()?.node, &query).await),
+            ApiRequest::Overview => server.overview(&state, caller.role).await,
+            ApiRequest::Shares(query) => shares::list(service, &query).await,
             ApiRequest::Sessions(query) => {
                 let list = service
                     .list_sessions(Request::new(pb::ListSessionsRequest {}))
@@ -70,42 +107,128 @@ impl ApiRequest {
                 run_blocking(move || tables::sessions(&list.sessions, &query)).await
             }
             ApiRequest::Files(query) => {
-                let cluster = &*service.joined()?.cluster;
-                let addresses = collect_client_reports(cluster).await.addresses;
-                let state = cluster.state();
+                let addresses = collect_client_reports(&*service.joined()?.cluster).await.addresses;
                 let last_addresses = server.client_addresses.lock().clone();
                 run_blocking(move || tables::files(&state, &addresses, &last_addresses, &query))
                     .await
             }
             ApiRequest::RecallDelegations => {
-                let recalled = open_files::recall_all_delegations(
-                    &service.joined()?.node,
-                    SuspectedHolderPolicy::Skip,
-                )
-                .await;
-                recalled.map(|()| Value::Null).map_err(submit_error_status)
+                let node = &service.joined()?.node;
+                let recalled =
+                    open_files::recall_all_delegations(node, SuspectedHolderPolicy::Skip).await;
+                recalled.map(|()| Value::Null).map_err(read_error_status)
             }
-            ApiRequest::DrainNode(node) => {
-                let reply = service
-                    .drain_node(Request::new(pb::DrainNodeRequest {
-                        node,
-                        force: false,
-                        has_begun: false,
-                    }))
-                    .await?;
-                Ok(json!({ "done": reply.get_ref().drained, "warning": reply.get_ref().warning }))
+            ApiRequest::Users(query) => accounts::users(service, query).await,
+            ApiRequest::Groups(query) => accounts::groups(service, &query).await,
+            ApiRequest::Share(name) => shares::details(service, &name).await,
+            ApiRequest::Snapshots => protection::snapshots(service).await,
+            ApiRequest::Protection => protection::volumes(service, &state).await,
+            ApiRequest::Volume(query) => query.run(service).await,
+            ApiRequest::Preview { change, attempt } => {
+                Ok(server.preview(change, state, &attempt, caller).await)
             }
-            ApiRequest::ResumeNode(node) => {
-                let reply =
-                    service.resume_node(Request::new(pb::ResumeNodeRequest { node })).await?;
-                Ok(json!({ "done": true, "warning": reply.get_ref().warning }))
+            ApiRequest::Apply { change, attempt } => {
+                Ok(json!(server.apply(change, attempt, caller).await))
+            }
+            ApiRequest::Follow { change, attempt } => {
+                match server.attempts.outcome(&caller.token, &attempt) {
+                    Some(progress) => Ok(json!(progress)),
+                    None => Ok(json!(change.get().follow(service, &state, &attempt).await?)),
+                }
+            }
+            ApiRequest::DrainNode(id) => {
+                server.apply_for_old_page(NodeChange::DrainNode(id), caller).await
+            }
+            ApiRequest::ResumeNode(id) => {
+                server.apply_for_old_page(NodeChange::ResumeNode(id), caller).await
             }
             ApiRequest::CloseFile(id) => {
-                service.close_file(Request::new(pb::CloseFileRequest { id })).await.map(done)
+                server.apply_for_old_page(NodeChange::CloseFile(id), caller).await
             }
             ApiRequest::CloseSession(id) => {
-                service.close_session(Request::new(pb::CloseSessionRequest { id })).await.map(done)
+                server.apply_for_old_page(NodeChange::CloseSession(id), caller).await
             }
         }
+    }
+}
+
+impl ConsoleServer {
+    async fn overview(&self, state: &ClusterState, role: Role) -> Result<Value, Status> {
+        let mut overview = overview::build(&super::status(&self.service).await?, state);
+        overview["failovers"] = self.failovers.lock().to_json(HostClock.wall());
+        overview["activity"] = self.activity.lock().to_json(HostClock.boot());
+        overview["role"] = json!(role);
+        overview["read_only"] = (role == Role::ReadOnly).into();
+        Ok(overview)
+    }
+
+    /// The notes of the progress are the consequences.
+    async fn preview(
+        &self,
+        change: AnyChange,
+        state: Arc<ClusterState>,
+        attempt: &Attempt,
+        caller: &Caller,
+    ) -> Value {
+        let commands = change.command_lines();
+        let service = self.service.clone();
+        let work = async move {
+            let consequences = change.get().consequences(&service, &state).await;
+            consequences.map_or_else(Progress::from, |notes| Progress { notes, ..Progress::done() })
+        };
+        json!({ "commands": commands, "progress": self.previews.run_once(&caller.token, attempt, work).await })
+    }
+
+    async fn apply(&self, change: AnyChange, attempt: Attempt, caller: &Caller) -> Progress {
+        let service = self.service.clone();
+        let own_attempt = attempt.clone();
+        let work = async move {
+            change.get().carry_out(&service, &own_attempt).await.unwrap_or_else(Progress::from)
+        };
+        let work = AuditActor::in_console(&caller.token, caller.address, work);
+        self.attempts.run_once(&caller.token, &attempt, work).await
+    }
+
+    async fn apply_for_old_page(
+        &self,
+        change: NodeChange,
+        caller: &Caller,
+    ) -> Result<Value, Status> {
+        let progress = self.apply(AnyChange::Node(change), Attempt::default(), caller).await;
+        match progress.outcome {
+            Outcome::Done | Outcome::Running => {
+                Ok(json!({ "done": progress.is_done(), "warning": progress.warnings.join(" ") }))
+            }
+            Outcome::Refused | Outcome::Unknown => Err(Status::aborted(progress.reason)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_of_release_0_5_get_nothing_new() {
+        let role =
+            |request: Value| serde_json::from_value::<ApiRequest>(request).unwrap().required_role();
+        let attempt = json!({ "id": "", "age_millis": 0, "cursor": "" });
+        let drain = json!({ "node": { "drain_node": "1" } });
+        let add_group = json!({ "account": { "add_group": { "name": "staff" } } });
+        assert_eq!(role(json!("overview")), Role::ReadOnly);
+        assert_eq!(role(json!({ "drain_node": "1" })), Role::Operator);
+        assert_eq!(
+            role(json!({ "apply": { "change": drain, "attempt": attempt } })),
+            Role::Operator
+        );
+        assert_eq!(
+            role(json!({ "apply": { "change": add_group, "attempt": attempt } })),
+            Role::Administrator
+        );
+        assert_eq!(
+            role(json!({ "preview": { "change": add_group, "attempt": attempt } })),
+            Role::Administrator
+        );
+        assert_eq!(role(json!("snapshots")), Role::Administrator);
     }
 }

@@ -12,9 +12,9 @@ use crate::file_use::describe_request;
 use crate::files::{open_to_proto, user_names_by_sid};
 use crate::pb;
 
-const PAGE_ROWS: usize = 50;
+pub(super) const PAGE_ROWS: usize = 50;
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(super) struct TableRow {
     pub id: String,
     #[serde(serialize_with = "serialize_printable")]
@@ -23,6 +23,8 @@ pub(super) struct TableRow {
     pub problems: Vec<String>,
     /// The request that the row's button sends with `id`.
     pub action: Option<&'static str>,
+    /// The bytes in use and in all, for a row about storage.
+    pub space: Option<(u64, u64)>,
 }
 
 /// Browsers obey direction controls even in text nodes, so that a name could show as another one.
@@ -32,9 +34,9 @@ fn serialize_printable<S: Serializer>(texts: &[String], serializer: S) -> Result
 
 #[derive(Deserialize)]
 pub(super) struct TableQuery {
-    filter: String,
+    pub filter: String,
     /// Counted from 0.
-    page: usize,
+    pub page: usize,
 }
 
 impl TableQuery {
@@ -52,12 +54,12 @@ impl TableQuery {
     }
 
     /// `rows` are those of [`Self::items_on_page`], for `total` items.
-    pub fn page_json(&self, rows: Vec<TableRow>, total: usize) -> Value {
+    pub fn page_json(&self, rows: Vec<impl Serialize>, total: usize) -> Value {
         let page = self.existing_page(total);
         json!({ "rows": rows, "total": total, "page": page, "pages": page_count(total) })
     }
 
-    fn existing_page(&self, total: usize) -> usize {
+    pub fn existing_page(&self, total: usize) -> usize {
         self.page.min(page_count(total) - 1)
     }
 }
@@ -81,6 +83,7 @@ pub(super) fn sessions(all: &[pb::Session], query: &TableQuery) -> Value {
         ],
         problems: Vec::new(),
         action: Some("close_session"),
+        space: None,
     })
 }
 
@@ -128,6 +131,7 @@ pub(super) fn files(
             cells: vec![file.path, file.user, file.client, node, usage],
             problems,
             action: Some("close_file"),
+            space: None,
         }
     })
 }

@@ -10,6 +10,27 @@ use subtle::ConstantTimeEq;
 use crate::names::{InvalidName, check_token_name};
 use crate::pb;
 
+/// What a token may do. Each role includes those before it. Tokens of release 0.5 have one of the first two.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Role {
+    /// Sees nodes, shares, sessions and open files.
+    ReadOnly,
+    /// Drains and resumes nodes, and closes files and sessions.
+    Operator,
+    Administrator,
+}
+
+impl Role {
+    pub fn of(token: &ConsoleToken) -> Role {
+        match token {
+            ConsoleToken { read_only: true, .. } => Role::ReadOnly,
+            ConsoleToken { administers: true, .. } => Role::Administrator,
+            _ => Role::Operator,
+        }
+    }
+}
+
 /// A new token, and its secret.
 pub fn generate(request: pb::ConsoleToken) -> Result<(ConsoleToken, String), InvalidName> {
     check_token_name(&request.name)?;

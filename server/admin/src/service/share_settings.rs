@@ -1,12 +1,25 @@
 //! Converts the settings of a share between the admin protocol and the state machine.
 
-use holdfast_cluster::command::{DfsLink, SharePolicy};
+use holdfast_cluster::command::{ClusterTimers, DfsLink, SharePolicy};
 use holdfast_cluster::command::{DirectoryLeases, ShareSettings};
 use holdfast_proto::types::VolumeId;
 use tonic::Status;
 
 use crate::pb;
 use crate::policy_values::parse_network;
+
+impl pb::Share {
+    /// A share as `holdfast share add` makes it without options, but for its volume and path.
+    pub(crate) fn with_defaults(name: &str) -> pb::Share {
+        pb::Share {
+            name: name.to_owned(),
+            continuously_available: true,
+            follow_links: true,
+            ca_timeout_millis: ClusterTimers::default().persistent_millis,
+            ..pb::Share::default()
+        }
+    }
+}
 
 /// The settings that a request names. Name, volume, path and timeout are left to the caller to
 /// check.

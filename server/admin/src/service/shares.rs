@@ -16,7 +16,7 @@ use crate::names::{check_share_name, check_stored_share_name};
 use crate::pb::prepare_directory::Creation;
 use crate::refusals::refusal_status;
 use crate::settings::DryRun;
-use crate::{doctor, exceeded_limits, overlaps, pb, share_revision};
+use crate::{doctor, exceeded_limits, overlaps, pb, share_access, share_revision};
 
 /// How long the persistent opens of a share may wait for their clients.
 const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
@@ -66,7 +66,18 @@ impl AdminService {
         let accepts_overlap = settings.policy.allow_overlap;
         settings.policy.allow_overlap &= overlaps::can_store_acceptance(&before);
         let subject = format!("share \"{}\"", settings.name);
-        let command = ClusterCommand::PutShare { settings: settings.clone(), replace };
+        let command = match request.first_access.as_ref().filter(|_| !replace) {
+            None => ClusterCommand::PutShare { settings: settings.clone(), replace },
+            Some(access) => {
+                let entries = share_access::first_entries(&self.joined()?.node, access).await?;
+                ClusterCommand::ImportShare {
+                    settings: settings.clone(),
+                    entries,
+                    audit: 0,
+                    replace,
+                }
+            }
+        };
         // Whatever can refuse the share comes before the creation of its directory, which is never undone.
         let mut trial = DryRun::new(&before);
         trial.apply(&command).map_err(|refusal| {

@@ -14,6 +14,7 @@ use std::path::Path;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_admin::pb;
+use holdfast_admin::{AdminError, CHANGED_MEANWHILE};
 use holdfast_cluster::command::DirectoryLeases;
 use holdfast_doctor::mac_metadata;
 use holdfast_maintenance::quota;
@@ -178,7 +179,7 @@ pub struct SetShareArguments {
 }
 
 /// New settings of a share. None keeps the old value.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[group(required = true, multiple = true)]
 struct ShareChanges {
     /// Description that clients show
@@ -382,17 +383,23 @@ async fn remove(name: &str, is_dry_run: bool, node: &NodeSelector) -> CommandRes
 async fn set(arguments: SetShareArguments) -> CommandResult {
     let SetShareArguments { name, changes, policy, node } = arguments;
     let mut client = node.connect().await?;
-    let share = find_share(&mut client, &name).await?;
-    let mut share = changes.apply_to(share);
     let names_limit = policy.names_size_limit();
-    share.policy = Some(policy.apply_to(share.policy.unwrap_or_default()));
-    let request = pb::PutShareRequest {
-        put: pb::Put::Change.into(),
-        share: Some(share),
-        confirms_limit: names_limit,
-        ..Default::default()
+    // The options say what is to change, so they also apply to what another administrator has just made of the share.
+    let reply = loop {
+        let mut share = changes.clone().apply_to(find_share(&mut client, &name).await?);
+        share.policy = Some(policy.clone().apply_to(share.policy.unwrap_or_default()));
+        let request = pb::PutShareRequest {
+            put: pb::Put::Change.into(),
+            share: Some(share),
+            confirms_limit: names_limit,
+            ..Default::default()
+        };
+        match client.request_share(request).await {
+            Err(AdminError::Refused(reason)) if reason.starts_with(CHANGED_MEANWHILE) => {}
+            reply => break reply?,
+        }
     };
-    print_reply(&client.request_share(request).await?);
+    print_reply(&reply);
     if names_limit {
         limits::report(&mut client, &node, Some(&name)).await;
     }

@@ -48,7 +48,7 @@ fn merge_dfs_links(mut links: Vec<pb::DfsLink>, changes: Vec<pb::DfsLink>) -> Ve
 }
 
 /// Changes of a policy. None keeps the old value. They join the group of which `share set` requires one option.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[group(skip)]
 pub(super) struct PolicyOptions {
     /// The size of the disk that clients see, such as 500GiB. On CephFS, btrfs and XFS, a quota enforces it
