@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from . import (
     btrfs,
     checks,
+    console,
     disk_caches,
     failovers,
     guided_setup,
@@ -146,6 +147,8 @@ CASES = [
          start=Start.EMPTY_DISKS),
     Case("lost hosts", "are reported", "serving", BTRFS, guided_setup.lost_hosts_are_reported),
     Case("full volume", "is reported", "serving", BTRFS, guided_setup.full_volume_and_overdue_snapshot_are_reported),
+
+    Case("console", "administers", "moving", BTRFS, console.administrator_works_in_the_browser),
 
     Case("single server", "gets company", "serving", BTRFS, life_cycle.single_server_gets_company,
          start=Start.EMPTY_DISKS),
