@@ -89,7 +89,8 @@ fn check_snapshots(fs_type: &str) {
     chown(mount.0.join(STAGING_DIRECTORY), Some(NODE_USER), None).unwrap();
     assert_eq!(progress_file::read(&mount.0).unwrap(), 0);
 
-    let (mut snapshots, mut marks) = (Vec::new(), Vec::new());
+    let mut snapshots = Vec::new();
+    let mut marks = Vec::new();
     for round in 0..4 {
         let snapshot = scratch.path().join(format!("snapshot-{round}"));
         run(Command::new("cp").arg("--sparse=always").arg(&image).arg(&snapshot));
