@@ -27,7 +27,8 @@ NAMES = {
 PLACE = {"share": tuple(SHARES), "folder": tuple(FOLDERS)}
 FILE = {**PLACE, "name": tuple(NAMES)}
 # The directories of a long path, and the bytes of each name. Linux takes 4,095 bytes in one call.
-PATH_SHAPES = {"long": (17, 255), "longest": (250, 255)} | {f"near{width}": (16, width) for width in range(245, 256)}
+# In the deepest folder, the longest path has the 255 directories that the server allows.
+PATH_SHAPES = {"long": (17, 255), "longest": (249, 255)} | {f"near{width}": (16, width) for width in range(245, 256)}
 THIN_DISK_BYTES = 96 * MIB
 
 
