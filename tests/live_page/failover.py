@@ -48,8 +48,8 @@ class Writer(threading.Thread):
 
 
 def see_failover(page, fault):
-    """Presses the button of a fault, and waits until the page shows every step after it."""
-    page.click(f"button[value='faults/{fault}']")
+    """Presses the button of a fault by a slow double click, and waits until the page shows every step after it."""
+    page.dblclick(f"button[value='faults/{fault}']", delay=100)
     # On a busy machine, a node may be lost by itself.
     latest = page.locator("#latest article", has_text=f"{fault} of node")
     for step in STEPS:
@@ -57,6 +57,7 @@ def see_failover(page, fault):
     names = latest.locator(".steps b").all_text_contents()
     assert names[0] == "Fault", names
     assert names.index("Fenced") < names.index("Taken over"), names
+    assert page.locator("article h3", has_text=f"{fault} of node").count() == 1, "one gesture has made two faults"
     return latest.locator(".steps li").all_text_contents()
 
 

@@ -9,13 +9,10 @@ use holdfast_system::duration::format_seconds;
 use quick_xml::escape::escape;
 
 use super::fault::Fault;
-use super::timeline::{TimelineEntry, TimelineEvent, outage};
+use super::timeline::{FailoverTracker, TimelineEntry, TimelineEvent, outage};
 
 /// The style sheet of the live page and the HTML report.
 pub const STYLE: &str = holdfast_admin::console::BASE_STYLE;
-
-/// A node's exit later than this after a fault is not attributed to that fault.
-const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// A step of a failover.
 #[derive(Debug)]
@@ -26,50 +23,12 @@ pub struct FailoverStep {
     pub description: String,
 }
 
-/// The time and nodes to which a failover extends.
-struct FailoverScope {
-    started_at: Duration,
-    /// None for a fault of all nodes.
-    node: Option<NodeId>,
-    /// Nodes that serve again. Another exit of one of them starts a new failover.
-    recovered_nodes: Vec<NodeId>,
-}
-
-impl FailoverScope {
-    /// True if the end of `node` at this time is a consequence of the fault.
-    fn explains(&self, node: NodeId, at: Duration) -> bool {
-        let is_concerned = self.node.is_none_or(|concerned| concerned == node);
-        is_concerned
-            && !self.recovered_nodes.contains(&node)
-            && at.saturating_sub(self.started_at) < FAILOVER_DURATION_MAX
-    }
-}
-
 /// Splits events into failovers: each begins with a fault, or with the end of a node that no fault
 /// explains.
 pub fn split_failovers(entries: &[TimelineEntry]) -> Vec<&[TimelineEntry]> {
-    let mut starts = Vec::new();
-    let mut scope: Option<FailoverScope> = None;
-    for (index, entry) in entries.iter().enumerate() {
-        let node = match entry.event {
-            TimelineEvent::FaultInjected { fault, node, .. } => {
-                (fault != Fault::RestartAll).then_some(node)
-            }
-            TimelineEvent::NodeEnded { node } | TimelineEvent::FenceStarted { node, .. } => {
-                if scope.as_ref().is_some_and(|scope| scope.explains(node, entry.at)) {
-                    continue;
-                }
-                Some(node)
-            }
-            TimelineEvent::NodeRecovered { node } => {
-                scope.iter_mut().for_each(|scope| scope.recovered_nodes.push(node));
-                continue;
-            }
-            _ => continue,
-        };
-        starts.push(index);
-        scope = Some(FailoverScope { started_at: entry.at, node, recovered_nodes: Vec::new() });
-    }
+    let mut tracker = FailoverTracker::default();
+    let starts: Vec<usize> =
+        (0..entries.len()).filter(|index| tracker.begins_failover(entries[*index])).collect();
     let ends = starts.iter().skip(1).copied().chain([entries.len()]);
     starts.iter().zip(ends).map(|(begin, end)| &entries[*begin..end]).collect()
 }
@@ -166,7 +125,7 @@ fn describe(event: TimelineEvent) -> (&'static str, String) {
         TimelineEvent::NodeRecovered { node } => {
             ("Back", format!("node {} is in the cluster again", node.0))
         }
-        TimelineEvent::Served { .. } => ("Served", "first request answered".to_owned()),
+        TimelineEvent::Served { .. } => ("Served", "the longest pause of a client ends".to_owned()),
         TimelineEvent::Written => ("First write", "data is stored again".to_owned()),
     }
 }
@@ -214,7 +173,7 @@ fn gap_height(time: Duration) -> f64 {
     0.2 + 0.45 * (1.0 + time.as_secs_f64() * 1000.0).log10()
 }
 
-/// How long clients had no service, as a figure. Empty if nothing was served since.
+/// The longest pause of a client, as a figure. Empty if nothing was served since.
 pub fn outage_html(events: &[TimelineEntry]) -> String {
     let figure = |time| {
         format!("<p class=\"figure\">{} <small>without service</small></p>\n", format_seconds(time))

@@ -59,7 +59,7 @@ enum FaultCommand {
         #[arg(long, value_name = "TIME")]
         lasts: Option<String>,
     },
-    /// End all faults, and cancel those that have not begun
+    /// End all faults, and cancel and name those that have not begun
     Heal,
     /// Wait until every node is in service
     Wait {
@@ -117,7 +117,11 @@ impl FaultCommand {
                         .unwrap_or_default();
                     let name = text(&event["event"]);
                     let fault = text(&event["fault"]);
-                    format!("{seconds:>9.3} s  {name:<13} {node} {fault}").trim_end().to_owned()
+                    let details = match event["outage_seconds"].as_f64() {
+                        Some(pause) => format!("after a pause of {pause:.3} s"),
+                        None => format!("{node} {fault}"),
+                    };
+                    format!("{seconds:>9.3} s  {name:<13} {details}").trim_end().to_owned()
                 };
                 items("events").map(format_event).collect()
             }

@@ -2,6 +2,7 @@
 //! meanwhile.
 
 mod child_nodes;
+mod client_waits;
 pub mod dev;
 pub mod drill;
 mod failover;
@@ -53,6 +54,7 @@ use tokio::time::Instant;
 
 use self::mount::KernelMount;
 pub use self::mount::pass_listener;
+use crate::local_cluster::layout::{ClusterShape, parse_drain_grace};
 use crate::local_cluster::stop_signals::StopSignals;
 use fault::Fault;
 use live::{FailoverBoard, LivePage, PageEndpoint};
@@ -77,6 +79,8 @@ pub const LONG_ABOUT: &str = "Test whether a program survives a failover of its 
     its own words. The share is empty at the start of each round.\n\n\
     Faults begin with a certain request, such as the second WRITE. The same seed gives the same faults with the same \
     requests.\n\n\
+    A node that is drained or restarted first lets a client finish that cannot reconnect. The round then says that the \
+    command was never interrupted. To test its reconnect at such a stop, pass --drain-grace 0.\n\n\
     With --node-dir or --config, this uses a running cluster instead. Each of its nodes must allow that by its \
     configuration file:\n  \
     [testing]\n  \
@@ -99,7 +103,6 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
 const ROUNDS_DEFAULT: u32 = 20;
 /// Timeout for the command.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-const NODES_DEFAULT: u8 = 3;
 const EXIT_UNDECIDED: u8 = 3;
 
 /// What to run, and what to break.
@@ -137,6 +140,9 @@ pub struct ChaosArguments {
     /// Let one node serve the volume at a time, as with DRBD or a shared disk. Faults then move it
     #[arg(long, conflicts_with_all = ["node_dir", "config"])]
     moving_volume: bool,
+    /// How long drain, restart and restart-all wait for a client that cannot reconnect; 20s unless given. With 0 they cut it off
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["node_dir", "config"], value_parser = parse_drain_grace)]
+    drain_grace: Option<Duration>,
     #[command(flatten)]
     running: ExplicitNodeSelector,
     /// Take faults and settings from this file; options of the command line replace its settings
@@ -171,8 +177,8 @@ struct RunSettings {
     time_budget: Option<Duration>,
     seed: u64,
     timeout: Duration,
-    nodes: u8,
-    moving_volume: bool,
+    shape: ClusterShape,
+    drain_grace: Option<Duration>,
     /// A node of the cluster to use. None: a scratch cluster.
     running_node: Option<DataDirectory>,
 }
@@ -209,8 +215,12 @@ impl RunSettings {
                 .or(planned.seed)
                 .unwrap_or_else(|| HostRandom.next_u64() % 1_000_000),
             timeout: limit.or(planned.timeout).unwrap_or(TIMEOUT_DEFAULT),
-            nodes: arguments.nodes.or(planned.nodes).unwrap_or(NODES_DEFAULT),
-            moving_volume: arguments.moving_volume,
+            shape: ClusterShape {
+                nodes: arguments.nodes.or(planned.nodes),
+                tls: false,
+                moving_volume: arguments.moving_volume,
+            },
+            drain_grace: arguments.drain_grace,
             plan,
             running_node,
         })
@@ -308,7 +318,12 @@ fn repeat_options(arguments: &ChaosArguments) -> String {
         .as_ref()
         .map(|check| format!(" --check {}", shell_quote(&check.to_string_lossy())));
     let moving = arguments.moving_volume.then(|| " --moving-volume".to_owned());
-    [node_option, nodes, moving, limit, mount, mount_options, check].into_iter().flatten().collect()
+    let grace =
+        arguments.drain_grace.map(|grace| format!(" --drain-grace {}ms", grace.as_millis()));
+    [node_option, nodes, moving, grace, limit, mount, mount_options, check]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Starts or finds the cluster, runs all rounds, and always cleans up.
@@ -327,9 +342,9 @@ async fn with_cluster(settings: &RunSettings, report: &mut ChaosReport) -> Comma
     let mut stop_signals = StopSignals::listen()?;
     let cluster: Arc<dyn TestCluster> = match running {
         Some(running) => Arc::new(running),
-        None => Arc::new(
-            ScratchCluster::start(settings.nodes, settings.moving_volume, &timeline).await?,
-        ),
+        None => {
+            Arc::new(ScratchCluster::start(settings.shape, settings.drain_grace, &timeline).await?)
+        }
     };
     report.print_title(&cluster.title())?;
     let board = Arc::new(FailoverBoard::with_rounds(timeline));

@@ -50,17 +50,10 @@ impl RoundVerdict {
     pub fn is_survival(&self) -> bool {
         matches!(self, RoundVerdict::Survived | RoundVerdict::ExpectedFailure)
     }
-
-    /// The verdict for pages.
-    pub fn sentence(&self) -> String {
-        match self {
-            RoundVerdict::Survived => "Survived.".to_owned(),
-            RoundVerdict::ExpectedFailure => "Failed and said so, which is right.".to_owned(),
-            RoundVerdict::Skipped => "Skipped: no fault came.".to_owned(),
-            RoundVerdict::Failed(reason) => format!("Did not survive: {reason}."),
-        }
-    }
 }
+
+/// What reports say of a round that the command has survived without a reconnect.
+pub const NEVER_INTERRUPTED: &str = "the command was never interrupted";
 
 /// A round with faults.
 #[derive(Clone, Debug)]
@@ -75,6 +68,36 @@ pub struct RoundResult {
     pub events: Vec<TimelineEntry>,
     /// What the server saw of a command that did not survive.
     pub observations: Vec<String>,
+    /// A fault has taken a connection from the command while that still needed one.
+    pub was_interrupted: bool,
+}
+
+impl RoundResult {
+    /// The faults that should have made the command reconnect, if it has survived without that.
+    pub fn untested_faults(&self) -> impl Iterator<Item = Fault> {
+        let is_spared = self.verdict == RoundVerdict::Survived && !self.was_interrupted;
+        let injected = self.faults.iter().filter(|scheduled| !self.untriggered.contains(scheduled));
+        injected
+            .map(|scheduled| scheduled.fault)
+            .filter(move |fault| is_spared && fault.ends_connections())
+    }
+
+    pub fn was_spared(&self) -> bool {
+        self.untested_faults().next().is_some()
+    }
+
+    /// The verdict for pages.
+    pub fn sentence(&self) -> String {
+        match &self.verdict {
+            RoundVerdict::Survived if self.was_spared() => {
+                format!("Survived, but {NEVER_INTERRUPTED}.")
+            }
+            RoundVerdict::Survived => "Survived.".to_owned(),
+            RoundVerdict::ExpectedFailure => "Failed and said so, which is right.".to_owned(),
+            RoundVerdict::Skipped => "Skipped: no fault came.".to_owned(),
+            RoundVerdict::Failed(reason) => format!("Did not survive: {reason}."),
+        }
+    }
 }
 
 /// What is the same in every round without faults.
@@ -125,6 +148,7 @@ struct ProgramRun {
     duration: Duration,
     events: Vec<TimelineEntry>,
     observations: Vec<String>,
+    was_interrupted: bool,
 }
 
 impl RoundRunner {
@@ -152,6 +176,7 @@ impl RoundRunner {
         }
         events.sort_by_key(|entry| entry.at);
         let (messages, untriggered) = self.proxy.end_round();
+        let was_interrupted = self.proxy.was_interrupted();
         let observations = self.proxy.take_observations();
         let files = TreeSnapshot::read(&directory);
         let check = self.run_check(number, &outcome).await?;
@@ -164,6 +189,7 @@ impl RoundRunner {
             duration,
             events,
             observations,
+            was_interrupted,
         })
     }
 
@@ -295,6 +321,7 @@ impl RoundRunner {
             duration,
             events,
             observations,
+            was_interrupted,
             ..
         } = self.run_program(number, faults.clone()).await?;
         let difference = match outcome.exit.is_success() {
@@ -326,6 +353,7 @@ impl RoundRunner {
             duration,
             events,
             observations,
+            was_interrupted,
         })
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::bail;
 use async_trait::async_trait;
@@ -18,7 +19,9 @@ use super::test_cluster::{ImpossibleFault, TestCluster};
 use super::test_share::{ShareLocation, TestShare};
 use super::timeline::{RoundTimeline, TimelineEvent};
 use crate::fault_injector::FaultInjector;
-use crate::local_cluster::layout::{ClientPorts, ClusterLayout, ClusterShape, RequestedLogin};
+use crate::local_cluster::layout::{
+    ClientPorts, ClusterLayout, ClusterShape, NodeSettings, RequestedLogin,
+};
 use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::local_cluster::supervisor::{self, ClusterSupervisor, RestartPolicy};
@@ -43,14 +46,13 @@ impl ScratchCluster {
     /// Starts the nodes in a scratch directory. [`TestCluster::clean_up`] must be called in any
     /// case.
     pub async fn start(
-        nodes: u8,
-        moving_volume: bool,
+        shape: ClusterShape,
+        drain_grace: Option<Duration>,
         timeline: &Arc<RoundTimeline>,
     ) -> anyhow::Result<ScratchCluster> {
-        let ports = ClientPorts { smb: 0, witness: None, endpoint_mapper: false };
-        let shape = ClusterShape { nodes: Some(nodes), tls: false, moving_volume };
-        let layout =
-            Arc::new(ClusterLayout::open(None, shape, ports, FenceSettings::default()).await?);
+        let ports = ClientPorts { smb: 0, witness: None, endpoint_mapper: false, console: false };
+        let settings = NodeSettings { fence: FenceSettings::default(), drain_grace };
+        let layout = Arc::new(ClusterLayout::open(None, shape, ports, settings).await?);
         let (stop, stopped) = watch::channel(false);
         let (events_tx, events) = mpsc::unbounded_channel();
         let supervisor =

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::client_waits::{ClientPause, ClientWaits, ResponseKind};
 use super::fault::Fault;
 use crate::trigger_point::TriggerPoint;
 
@@ -19,9 +20,9 @@ pub enum TimelineEvent {
     Disconnected,
     /// The command connected, and its requests go to this node.
     Connected { node: NodeId },
-    /// The first successful response since the fault, and for how long clients have waited for it.
+    /// The response that has ended the longest pause of a client in this failover. A longer pause replaces the event.
     Served { outage: Duration },
-    /// Data was written, for the first time since the fault.
+    /// Data was written, for the first time since that response.
     Written,
     /// The process of a node ended.
     NodeEnded { node: NodeId },
@@ -80,190 +81,243 @@ impl From<&TimelineEntry> for EventRecord {
     }
 }
 
-/// When the connection of a response was made, and when its request was passed on to the node.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestTimes {
-    pub connected_at: Instant,
-    pub forwarded_at: Instant,
+/// Neither a node's exit nor a pause that begins later than this after a fault is attributed to that fault.
+const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of entries. A command can reconnect indefinitely.
+const ENTRIES_MAX: usize = 1000;
+/// The times of ordinary responses differ by up to this much.
+pub const PAUSE_RESOLUTION: Duration = Duration::from_millis(100);
+
+/// The time and nodes to which a failover extends.
+struct FailoverScope {
+    started_at: Duration,
+    /// None for a fault of all nodes.
+    node: Option<NodeId>,
+    /// Nodes that serve again. Another exit of one of them starts a new failover.
+    recovered_nodes: Vec<NodeId>,
+}
+
+impl FailoverScope {
+    /// True if the end of `node` at this time is a consequence of the fault.
+    fn explains(&self, node: NodeId, at: Duration) -> bool {
+        let is_concerned = self.node.is_none_or(|concerned| concerned == node);
+        is_concerned
+            && !self.recovered_nodes.contains(&node)
+            && at.saturating_sub(self.started_at) < FAILOVER_DURATION_MAX
+    }
+}
+
+/// Finds the events with which failovers begin: a fault, or the end of a node that no fault explains.
+#[derive(Default)]
+pub struct FailoverTracker(Option<FailoverScope>);
+
+impl FailoverTracker {
+    pub fn begins_failover(&mut self, entry: TimelineEntry) -> bool {
+        let node = match entry.event {
+            TimelineEvent::FaultInjected { fault, node, .. } => {
+                (fault != Fault::RestartAll).then_some(node)
+            }
+            TimelineEvent::NodeEnded { node } | TimelineEvent::FenceStarted { node, .. } => {
+                if self.0.as_ref().is_some_and(|scope| scope.explains(node, entry.at)) {
+                    return false;
+                }
+                Some(node)
+            }
+            TimelineEvent::NodeRecovered { node } => {
+                self.0.iter_mut().for_each(|scope| scope.recovered_nodes.push(node));
+                return false;
+            }
+            _ => return false,
+        };
+        self.0 = Some(FailoverScope { started_at: entry.at, node, recovered_nodes: Vec::new() });
+        true
+    }
 }
 
 /// Records the events of the current round.
-pub struct RoundTimeline(Mutex<TimelineState>);
+pub struct RoundTimeline {
+    state: Mutex<TimelineState>,
+    /// The proxy reports its connections and requests here, and its responses to [`RoundTimeline::record_response`].
+    pub waits: Mutex<ClientWaits>,
+}
 
 struct TimelineState {
     started_at: Instant,
     entries: Vec<TimelineEntry>,
-    latest_fault: Option<(Fault, Instant)>,
-    /// No request has succeeded since the last fault.
-    waits_for_service: bool,
-    /// When a client last connected or sent a request.
-    last_demand_at: Option<Instant>,
-    /// Since when clients wait for service. None while no client wants any.
-    outage_started_at: Option<Instant>,
-    /// No WRITE has succeeded since the last fault.
-    waits_for_write: bool,
+    failovers: FailoverTracker,
+    latest: Option<LatestFailover>,
 }
 
-/// Maximum number of entries. A command can reconnect indefinitely.
-const ENTRIES_MAX: usize = 1000;
-/// A client that has been silent for longer before a fault waits only from its next request on.
-const IDLE_AFTER: Duration = Duration::from_secs(1);
+struct LatestFailover {
+    began_at: Instant,
+    /// None until the failover has its event `Served`.
+    longest_pause: Option<Duration>,
+    /// The failover has its event `Written`.
+    is_written: bool,
+}
 
 impl TimelineState {
     fn new() -> TimelineState {
         TimelineState {
             started_at: Instant::now(),
             entries: Vec::new(),
-            latest_fault: None,
-            waits_for_service: false,
-            last_demand_at: None,
-            outage_started_at: None,
-            waits_for_write: false,
+            failovers: FailoverTracker::default(),
+            latest: None,
         }
     }
 
-    /// True if the node may have sent the response to this request before the latest fault took effect.
-    fn may_precede_fault(&self, request: RequestTimes) -> bool {
-        match self.latest_fault {
-            Some((Fault::Freeze, injected_at)) => request.forwarded_at < injected_at,
-            Some((fault, injected_at)) => {
-                fault.ends_connections() && request.connected_at < injected_at
+    fn push(&mut self, event: TimelineEvent, time: Instant) -> TimelineEntry {
+        if self.entries.len() >= ENTRIES_MAX {
+            // Connection events are dropped first: all others describe a fault.
+            let is_connection = |entry: &TimelineEntry| {
+                matches!(entry.event, TimelineEvent::Connected { .. } | TimelineEvent::Disconnected)
+            };
+            let oldest = self.entries.iter().position(is_connection).unwrap_or(0);
+            self.entries.remove(oldest);
+        }
+        let entry = TimelineEntry { at: time.saturating_duration_since(self.started_at), event };
+        self.entries.push(entry);
+        entry
+    }
+
+    fn remove_last(&mut self, is_removed: impl Fn(TimelineEvent) -> bool) {
+        if let Some(index) = self.entries.iter().rposition(|entry| is_removed(entry.event)) {
+            self.entries.remove(index);
+        }
+    }
+
+    fn record_pause(&mut self, pause: ClientPause, is_write: bool, now: Instant) {
+        let Some(mut failover) = self.latest.take() else { return };
+        if failover.is_new_longest(pause, now) {
+            if failover.longest_pause.is_some() {
+                self.remove_last(|event| matches!(event, TimelineEvent::Served { .. }));
             }
-            None => false,
+            if std::mem::take(&mut failover.is_written) {
+                self.remove_last(|event| event == TimelineEvent::Written);
+            }
+            let outage = failover.longest_pause.unwrap_or_default().max(now - pause.since);
+            failover.longest_pause = Some(outage);
+            self.push(TimelineEvent::Served { outage }, now);
+        }
+        if is_write && failover.longest_pause.is_some() && !failover.is_written {
+            failover.is_written = true;
+            self.push(TimelineEvent::Written, now);
+        }
+        self.latest = Some(failover);
+    }
+}
+
+impl LatestFailover {
+    fn is_new_longest(&self, pause: ClientPause, now: Instant) -> bool {
+        let length = now - pause.since;
+        match self.longest_pause {
+            _ if pause.since > self.began_at + FAILOVER_DURATION_MAX => false,
+            _ if pause.has_reconnected => true,
+            Some(longest) => length > longest + PAUSE_RESOLUTION,
+            // The node may have sent a quick response before the fault took effect.
+            None => pause.since >= self.began_at || length > PAUSE_RESOLUTION,
         }
     }
 }
 
 impl RoundTimeline {
     pub fn new() -> RoundTimeline {
-        RoundTimeline(Mutex::new(TimelineState::new()))
+        RoundTimeline { state: Mutex::new(TimelineState::new()), waits: Mutex::default() }
     }
 
     /// Begins a round.
     pub fn restart(&self) {
-        *self.0.lock() = TimelineState::new();
+        *self.state.lock() = TimelineState::new();
+        self.waits.lock().forget_interrupted();
     }
 
     /// Time since the start of the round.
     pub fn elapsed(&self) -> Duration {
-        self.0.lock().started_at.elapsed()
+        self.state.lock().started_at.elapsed()
     }
 
     pub fn record(&self, event: TimelineEvent) {
-        self.record_past(event, Duration::ZERO);
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        let entry = state.push(event, now);
+        if state.failovers.begins_failover(entry) {
+            state.latest =
+                Some(LatestFailover { began_at: now, longest_pause: None, is_written: false });
+        }
     }
 
     /// Records an event that happened `ago` before now.
     pub fn record_past(&self, event: TimelineEvent, ago: Duration) {
-        let mut state = self.0.lock();
-        let at = state.started_at.elapsed().saturating_sub(ago);
-        if matches!(event, TimelineEvent::FaultInjected { .. } | TimelineEvent::NodeEnded { .. }) {
-            if state.last_demand_at.is_some_and(|at| at.elapsed() < IDLE_AFTER) {
-                state.outage_started_at.get_or_insert_with(Instant::now);
-            }
-            state.waits_for_service = true;
-            state.waits_for_write = true;
-        }
-        if let TimelineEvent::FaultInjected { fault, .. } = event {
-            state.latest_fault = Some((fault, Instant::now()));
-        }
-        if state.entries.len() >= ENTRIES_MAX {
-            // Connection events are dropped first: all others describe a fault.
-            let is_connection = |entry: &TimelineEntry| {
-                matches!(entry.event, TimelineEvent::Connected { .. } | TimelineEvent::Disconnected)
-            };
-            let oldest = state.entries.iter().position(is_connection).unwrap_or(0);
-            state.entries.remove(oldest);
-        }
-        state.entries.push(TimelineEntry { at, event });
+        let mut state = self.state.lock();
+        let time = state.started_at + state.started_at.elapsed().saturating_sub(ago);
+        state.push(event, time);
     }
 
-    /// Records that a client has connected, or sent a request.
-    pub fn record_demand(&self) {
-        let mut state = self.0.lock();
-        state.last_demand_at = Some(Instant::now());
-        if state.waits_for_service {
-            state.outage_started_at.get_or_insert_with(Instant::now);
+    /// `is_last` says that no other request of the connection waits for its response.
+    pub fn record_response(&self, connection: u64, kind: ResponseKind, is_last: bool) {
+        let now = Instant::now();
+        let pause = self.waits.lock().on_response(connection, kind, is_last, now);
+        if let Some(pause) = pause {
+            let is_write = kind == ResponseKind::Service { is_write: true };
+            self.state.lock().record_pause(pause, is_write, now);
         }
     }
 
-    /// Records a successful response. Only the first response and the first WRITE after a fault become events.
-    pub fn record_response(&self, request: RequestTimes, is_write: bool) {
-        let mut state = self.0.lock();
-        if state.may_precede_fault(request) {
-            return;
-        }
-        let is_first = std::mem::take(&mut state.waits_for_service);
-        let is_first_write = is_write && std::mem::take(&mut state.waits_for_write);
-        let outage = state.outage_started_at.take().map_or(Duration::ZERO, |at| at.elapsed());
-        drop(state);
-        if is_first {
-            self.record(TimelineEvent::Served { outage });
-        }
-        if is_first_write {
-            self.record(TimelineEvent::Written);
-        }
+    /// For how long the client that waits longest has been waiting.
+    pub fn current_wait(&self) -> Duration {
+        let now = Instant::now();
+        self.waits.lock().waiting_since(now).map_or(Duration::ZERO, |since| now - since)
     }
 
     /// The events since the start of the round, in their order.
     pub fn entries(&self) -> Vec<TimelineEntry> {
-        let mut entries = self.0.lock().entries.clone();
+        let mut entries = self.state.lock().entries.clone();
         entries.sort_by_key(|entry| entry.at);
         entries
     }
 }
 
-/// For how long clients have waited after the first fault. None if nothing was served since.
+/// The longest pause of a client. None if nothing was served after a fault.
 pub fn outage(entries: &[TimelineEntry]) -> Option<Duration> {
-    let is_fault =
-        |entry: &TimelineEntry| matches!(entry.event, TimelineEvent::FaultInjected { .. });
-    entries[entries.iter().position(is_fault)?..].iter().find_map(|entry| match entry.event {
+    let pauses = entries.iter().filter_map(|entry| match entry.event {
         TimelineEvent::Served { outage } => Some(outage),
         _ => None,
-    })
+    });
+    pauses.max()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_outage_lasts_only_while_a_client_waits() {
-        const PAUSE: Duration = Duration::from_millis(20);
-        for is_client_active in [true, false] {
-            let timeline = RoundTimeline::new();
-            // A time in the future keeps the client active however slowly this test runs.
-            timeline.0.lock().last_demand_at =
-                is_client_active.then(|| Instant::now() + Duration::from_secs(3600));
-            timeline.record(TimelineEvent::FaultInjected {
-                fault: Fault::Crash,
-                point: None,
-                node: NodeId(1),
-            });
-            #[expect(clippy::disallowed_methods, reason = "the timeline reads the host's clock")]
-            std::thread::sleep(PAUSE);
-            let now = Instant::now();
-            timeline.record_demand();
-            timeline.record_response(RequestTimes { connected_at: now, forwarded_at: now }, false);
-            let outage = outage(&timeline.entries()).unwrap();
-            assert!(if is_client_active { outage >= PAUSE } else { outage <= now.elapsed() });
+    /// The events after a restart of node 1 and these writes, each with its beginning and its end in milliseconds.
+    fn events_after(writes: &[(i64, u64)]) -> Vec<TimelineEvent> {
+        let timeline = RoundTimeline::new();
+        let node = NodeId(1);
+        timeline.record(TimelineEvent::FaultInjected { fault: Fault::Restart, point: None, node });
+        let mut state = timeline.state.lock();
+        let fault_at = state.latest.as_ref().unwrap().began_at;
+        for (begin, end) in writes {
+            let end_at = fault_at + Duration::from_millis(*end);
+            let since = end_at - Duration::from_millis((*end as i64 - begin) as u64);
+            state.record_pause(ClientPause { since, has_reconnected: false }, true, end_at);
         }
+        state.entries[1..].iter().map(|entry| entry.event).collect()
+    }
+
+    fn served_after(millis: u64) -> [TimelineEvent; 2] {
+        [TimelineEvent::Served { outage: Duration::from_millis(millis) }, TimelineEvent::Written]
+    }
+
+    #[test]
+    fn a_failover_has_one_figure_which_is_its_longest_pause() {
+        assert_eq!(events_after(&[(0, 5), (10, 900), (950, 960)]), served_after(890));
+        assert_eq!(events_after(&[(0, 5), (70_000, 80_000)]), served_after(5));
     }
 
     #[test]
     fn a_response_in_flight_at_a_fault_does_not_end_the_outage() {
-        for (fault, may_keep_connection) in [(Fault::Freeze, true), (Fault::Crash, false)] {
-            let timeline = RoundTimeline::new();
-            let before = Instant::now() - Duration::from_millis(1);
-            timeline.record(TimelineEvent::FaultInjected { fault, point: None, node: NodeId(1) });
-            let after = Instant::now();
-            let ends_outage = |connected_at, forwarded_at| {
-                timeline.record_response(RequestTimes { connected_at, forwarded_at }, true);
-                outage(&timeline.entries()).is_some()
-            };
-            assert!(!ends_outage(before, before), "{fault}");
-            assert_eq!(ends_outage(before, after), may_keep_connection, "{fault}");
-            assert!(ends_outage(after, after), "{fault}");
-        }
+        assert_eq!(events_after(&[(-1, 1)]), []);
+        assert_eq!(events_after(&[(-1, 500)]), served_after(501));
     }
 }

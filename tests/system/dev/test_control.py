@@ -7,11 +7,14 @@ import stat
 import subprocess
 import sys
 import time
+import urllib.error
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from ..printed_console import console_answers
 from ..waiting import PATIENCE_SECONDS, wait_until
 from .control import DevCluster, Refusal, dev_cluster, write_despite_refusals
 
@@ -92,6 +95,10 @@ def test_the_command_injects_waits_and_heals(program, cluster):
     assert waited.returncode == 1 and "node 2 is drained, which heal ends" in waited.stderr
     fault_command(program, cluster, "inject", "cut", "--on", "read")
     assert json.loads(fault_command(program, cluster, "heal", "--json").stdout)["cancelled_faults"] == ["cut"]
+    fault_command(program, cluster, "inject", "reset", "--on", "read")
+    assert "never came, because no client has sent their request, and are cancelled: reset." in (
+        fault_command(program, cluster, "heal").stdout
+    )
     assert fault_command(program, cluster, "wait").returncode == 0
     assert cluster.get("status")["whole"]
     assert "node 2 drain" in fault_command(program, cluster, "events").stdout
@@ -102,6 +109,21 @@ def test_an_unknown_fault_or_node_is_answered_by_the_valid_ones(program, cluster
     for node in ("4", "second"):
         with pytest.raises(Refusal, match="400: .* there are 1, 2, 3, leader, serving"):
             cluster.post(f"faults/crash?node={node}")
+
+
+def test_parameters_in_a_body_are_refused(cluster):
+    faults = cluster.events("fault")
+    with pytest.raises(urllib.error.HTTPError) as refusal:
+        urllib.request.urlopen(cluster.info["control"] + "faults/crash", b"on=write:2", PATIENCE_SECONDS)
+    assert (refusal.value.code, cluster.events("fault")) == (400, faults)
+    assert "put its parameters into the URL" in json.load(refusal.value)["error"]
+
+
+def test_the_console_answers_while_its_node_is_frozen(cluster):
+    url, token = cluster.info["console"].split("#token=")
+    assert console_answers(url, token)
+    cluster.post("faults/freeze?node=1")
+    assert console_answers(url, token)
 
 
 def test_a_stranger_changes_nothing(cluster):

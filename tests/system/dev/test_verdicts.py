@@ -23,10 +23,10 @@ BUGS = {
 
 
 class ChaosRun:
-    def __init__(self, program: Path, directory: Path, faults: str, command: list, rounds: int = 1) -> None:
+    def __init__(self, program: Path, directory: Path, faults: str, command: list, *more: str, rounds: int = 1) -> None:
         junit = directory / "junit.xml"
         junit.write_text("<testsuite tests='1'><testcase/></testsuite>")
-        options = ["--json", "--junit", junit, "--rounds", str(rounds), "--faults", faults]
+        options = ["--json", "--junit", junit, "--rounds", str(rounds), "--faults", faults, *more]
         environment = os.environ | {"PYTHONPATH": str(REPOSITORY / "tests/clients")}
         self.process = subprocess.run(
             [program, "chaos", *options, "--", *command], env=environment, capture_output=True, text=True
@@ -46,7 +46,18 @@ def test_a_bug_is_found_beside_a_log_and_its_repair_passes(program, tmp_path, bu
     assert buggy.result == (1, "failed", ["failure"]), buggy.process
     assert (buggy.rounds[0]["reason"], buggy.end["not_compared"]) == (f"reports success, but {finding}", ["log"])
     repaired = ChaosRun(program, tmp_path, fault, [*command, "repaired"])
+    assert repaired.rounds[0]["interrupted"] == (bug != "ignored_close_error")
     assert repaired.result == (0, "passed", ["passed"]), repaired.process
+
+
+def test_a_planned_stop_that_waits_for_the_command_says_so_and_can_be_made_to_cut_it_off(program, tmp_path):
+    command = ["sh", "-c", LIST.replace("-c ls", f"-c 'put {__file__} copy'")]
+    spared = ChaosRun(program, tmp_path, "restart@write:1", command)
+    assert (spared.process.returncode, spared.rounds[0]["interrupted"]) == (0, False), spared.process
+    assert "never interrupted" in (tmp_path / "junit.xml").read_text()
+    cut_off = ChaosRun(program, tmp_path, "restart@write:1", command, "--drain-grace", "0")
+    assert (cut_off.result, cut_off.rounds[0]["interrupted"]) == ((1, "failed", ["failure"]), True), cut_off.process
+    assert "--drain-grace 0ms" in cut_off.rounds[0]["repeat"]
 
 
 def test_a_run_in_which_no_fault_comes_is_not_decided(program, tmp_path):

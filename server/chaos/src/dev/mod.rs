@@ -3,6 +3,7 @@
 //! Each node is a separate `holdfast serve` process, as in a real cluster. This module creates the
 //! directories, starts the processes, restarts them when they exit, and stops them when it exits.
 
+mod console;
 mod listeners;
 pub(super) mod screen;
 mod takeover;
@@ -28,7 +29,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::child_nodes::ChildNodes;
 use crate::fault_injector::FaultInjector;
 use crate::live::{FailoverBoard, FaultControls, LivePage};
-use crate::local_cluster::layout::{ClientPorts, ClusterLayout, ClusterShape, RequestedLogin};
+use crate::local_cluster::layout::{
+    ClientPorts, ClusterLayout, ClusterShape, NodeSettings, RequestedLogin, parse_drain_grace,
+};
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::local_cluster::supervisor::{
     ClusterSupervisor, NodeProcesses, RestartPolicy, SupervisorEvent,
@@ -43,6 +46,7 @@ pub const LONG_ABOUT: &str = "Start a whole cluster on this machine, to try thin
     Three nodes, each a process of its own, serve one share over one directory. Node 1 listens on \
     127.0.0.1, node 2 on 127.0.0.2, and so on, all on one port. Kill one, freeze one, and watch \
     what was open through it go on through another. A node that ends is started again.\n\n\
+    The command prints the address of the console with a token that administers. It works on this machine.\n\n\
     Tests ask for faults through an HTTP interface, or by `holdfast fault`. They start the cluster with \
     --smb-port 0 --info-file FILE --stop-on-eof. With --listen, other machines and containers can use it.\n\n\
     With --tls the nodes talk to each other as those of different hosts do; the cluster's CA \
@@ -99,6 +103,9 @@ pub struct DevArguments {
     /// Let one node serve the volume at a time, as with DRBD or a shared disk. The others are standbys
     #[arg(long)]
     moving_volume: bool,
+    /// How long a drain or restart waits for a client that cannot reconnect; 20s unless given. With 0 it cuts that client off
+    #[arg(long, value_name = "TIME", value_parser = parse_drain_grace)]
+    drain_grace: Option<Duration>,
     /// Fence nodes by this program and its arguments instead of SIGKILL (see `holdfast config check
     /// --help`)
     #[arg(long, value_name = "WORD", num_args = 1..)]
@@ -155,7 +162,7 @@ async fn run_cluster(arguments: DevArguments) -> CommandResult {
     // First of all: process 1 of a container ignores a signal that has no handler.
     let mut stop_signals = StopSignals::listen()?;
     let login = RequestedLogin::from_arguments(&arguments)?;
-    let fence = arguments.fence()?;
+    let settings = NodeSettings { fence: arguments.fence()?, drain_grace: arguments.drain_grace };
     let started_at = HostClock.boot();
     [&arguments.ready_file, &arguments.info_file]
         .into_iter()
@@ -168,9 +175,11 @@ async fn run_cluster(arguments: DevArguments) -> CommandResult {
         smb: arguments.listen.node_port(),
         witness: arguments.witness_port,
         endpoint_mapper: arguments.endpoint_mapper,
+        console: true,
     };
     let layout =
-        ClusterLayout::open(dir, ClusterShape { nodes, tls, moving_volume }, ports, fence).await?;
+        ClusterLayout::open(dir, ClusterShape { nodes, tls, moving_volume }, ports, settings)
+            .await?;
     let layout = Arc::new(layout);
     let (stop_tx, stop) = watch::channel(false);
     let (events_tx, events) = mpsc::unbounded_channel();
@@ -212,7 +221,7 @@ async fn end_of_input() {
     let _ = ended.await;
 }
 
-/// Adds the share and the user, and starts the proxy and the live page.
+/// Adds the share and the user, and starts the console, the proxy and the live page.
 async fn start_service(
     layout: &Arc<ClusterLayout>,
     processes: NodeProcesses,
@@ -221,6 +230,7 @@ async fn start_service(
     timeline: &Arc<RoundTimeline>,
 ) -> anyhow::Result<(LivePage, Arc<FaultControls>)> {
     let login = readiness::set_up(layout, login).await?;
+    let console_url = console::start(layout).await?;
     // Without the password, the proxy cannot change signed or encrypted messages.
     let password = login.password.clone().unwrap_or_default();
     let nodes = Arc::new(ChildNodes::new(Arc::clone(layout), Arc::clone(&processes)));
@@ -233,6 +243,7 @@ async fn start_service(
         proxy: FaultProxy::start(listener, Arc::clone(&cluster), Arc::clone(timeline), &password)?,
         timeline: Arc::clone(timeline),
         url: endpoint.url.clone(),
+        console_url,
     });
     let board = Arc::new(FailoverBoard::without_rounds(Arc::clone(timeline)));
     Ok((LivePage::start(endpoint, cluster, board, Some(Arc::clone(&controls))), controls))

@@ -30,12 +30,8 @@ pub fn welcome(
 ) -> String {
     let layout = &controls.layout;
     let login = &controls.cluster.login;
-    let is_public = !controls.proxy.address.ip().is_loopback();
-    // Only the proxy reaches whichever node has a moving volume, and only it serves other machines.
-    let first = match layout.state().moving_volume || is_public {
-        true => controls.client_address(),
-        false => layout.address(NodeId(1)),
-    };
+    // A node's own address is lost with that node, and the live page sees only the clients of the proxy.
+    let address = controls.client_address();
     let root = layout.root().display();
     let share = &login.share;
     let user = &login.user;
@@ -72,6 +68,7 @@ pub fn welcome(
     text += &format!(
         "  any node  {}   a client that connects again reaches another node\n\
          \x20 watch     {}\n\
+         \x20 console   {}\n\
          \x20 share     {share} (continuously available)\n\
          \x20 user      {user}\n\
          \x20 password  {password_text}\n\
@@ -82,15 +79,19 @@ pub fn welcome(
          \x20 sudo {environment}mount -t cifs {} /mnt -o {}\n\n",
         controls.proxy.address,
         controls.url,
-        shell_quote(&format!("//{}/{share}", first.ip())),
-        first.port(),
-        shell_quote(&format!("//{}/{share}", first.ip())),
+        controls.console_url,
+        shell_quote(&format!("//{}/{share}", address.ip())),
+        address.port(),
+        shell_quote(&format!("//{}/{share}", address.ip())),
         // Soft mounts, the default, return errors to programs. Hard mounts wait for the next node.
-        shell_quote(&format!("port={},vers=3.1.1,hard,persistenthandles,{options}", first.port()))
+        shell_quote(&format!(
+            "port={},vers=3.1.1,hard,persistenthandles,{options}",
+            address.port()
+        ))
     );
     if controls.proxy.address.ip().is_unspecified() {
         text +=
-            &format!("On other machines, replace {} by an address of this host.\n\n", first.ip());
+            &format!("On other machines, replace {} by an address of this host.\n\n", address.ip());
     }
     text + &suggestions(layout, statuses, &controls.url)
 }
@@ -101,7 +102,6 @@ fn suggestions(
     url: &str,
 ) -> String {
     let root = layout.root().display();
-    let second = layout.address(NodeId(2));
     let mut text = "Try:\n".to_owned();
     if let Some(volume) = statuses.values().find_map(|status| status.moving_volumes.first()) {
         text += &format!(
@@ -115,11 +115,10 @@ fn suggestions(
     } else if statuses.len() >= 3 {
         text += &format!(
             "  Kill node 1 and watch: the others prove it dead and take over what it served,\n\
-             \x20 and clients go on at {}:\n\
+             \x20 and clients of the address for any node go on:\n\
              \x20   kill -9 $(cat {root}/node1/pid)\n\
              \x20 Freeze node 2: it is dead before anybody else touches what was open there:\n\
-             \x20   kill -STOP $(cat {root}/node2/pid)\n",
-            second.ip()
+             \x20   kill -STOP $(cat {root}/node2/pid)\n"
         );
     }
     text += &format!(

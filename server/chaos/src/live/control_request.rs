@@ -39,7 +39,7 @@ pub struct FaultRequest {
 impl ControlRequest {
     /// `route` is the path below the token.
     pub fn parse(method: &Method, route: &str, query: &str) -> Result<ControlRequest, HttpError> {
-        let mut parameters = QueryParameters::parse(query);
+        let mut parameters = QueryParameters::parse(query)?;
         let request = match (method.as_str(), route, route.strip_prefix("faults/")) {
             ("GET", "cluster", _) => ControlRequest::Cluster,
             ("GET", "status", _) => ControlRequest::Status,
@@ -92,9 +92,16 @@ struct QueryParameters {
 }
 
 impl QueryParameters {
-    fn parse(query: &str) -> QueryParameters {
-        let unused = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
-        QueryParameters { unused, known: Vec::new() }
+    fn parse(query: &str) -> Result<QueryParameters, HttpError> {
+        let mut unused = BTreeMap::new();
+        for (name, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
+            if unused.insert(name.clone(), value).is_some() {
+                return Err(HttpError::bad_request(format!(
+                    "the parameter {name:?} is given twice"
+                )));
+            }
+        }
+        Ok(QueryParameters { unused, known: Vec::new() })
     }
 
     fn take(&mut self, name: &'static str) -> Option<String> {
@@ -151,6 +158,7 @@ mod tests {
             ("faults/crash", "on=wirte", "did you mean \"write\""),
             ("faults/break-late", "on=write", "cannot begin with write"),
             ("faults/disk-full", "lasts=9999999999h", "at most 1h"),
+            ("faults/crash", "node=1&node=2", "given twice"),
             ("heal", "all", "it has none"),
             ("status", "", "POST heal"),
         ] {

@@ -35,6 +35,8 @@ pub struct FaultControls {
     pub timeline: Arc<RoundTimeline>,
     /// The URL of the control interface.
     pub url: String,
+    /// The URL of the console, with its token.
+    pub console_url: String,
 }
 
 impl FaultControls {
@@ -87,6 +89,7 @@ impl FaultControls {
             "user": login.user,
             "password": login.password,
             "control": self.url,
+            "console": self.console_url,
             "files": self.layout.volume().to_string_lossy(),
             "pid": std::process::id(),
             "version": build_info::describe(build_info::VERSION, build_info::commit(), version::NEWEST),
@@ -204,8 +207,15 @@ impl FaultControls {
         let cancelled = self.pending_faults();
         self.proxy.heal();
         with_leader(self.cluster.undo_faults()).await?;
-        let message =
-            "Frozen nodes go on, drained ones serve again, and no further fault is to come.";
+        let mut message =
+            "Frozen nodes go on, drained ones serve again, and no further fault is to come."
+                .to_owned();
+        if !cancelled.is_empty() {
+            message += &format!(
+                " These faults never came, because no client has sent their request, and are cancelled: {}.",
+                cancelled.join(", ")
+            );
+        }
         Ok(json!({ "cancelled_faults": cancelled, "message": message }))
     }
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use holdfast_admin::connection_slots::{ConnectionSlots, RequestMark};
 use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::random::HostRandom;
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use hyper::server::conn::http1;
@@ -27,7 +28,7 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::failover::STYLE;
 use crate::fault_injector::FaultInjector;
@@ -130,7 +131,7 @@ async fn accept(listener: TcpListener, state: Arc<PageState>) {
 async fn serve_connection(stream: TcpStream, state: Arc<PageState>, mark: RequestMark) {
     let handler = service_fn(async |request| {
         mark.set();
-        Ok::<_, !>(state.handle(&request).await.unwrap_or_else(HttpError::into_response))
+        Ok::<_, !>(state.handle(request).await.unwrap_or_else(HttpError::into_response))
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -144,9 +145,24 @@ async fn serve_connection(stream: TcpStream, state: Arc<PageState>, mark: Reques
     let _ = served.await;
 }
 
+/// Parameters in a body would be ignored, and the test would meet another fault than it has asked for.
+async fn refuse_content(body: Incoming) -> Result<(), HttpError> {
+    let content = timeout(HEADER_TIMEOUT, Limited::new(body, REQUEST_BYTES_MAX).collect()).await;
+    if content.is_ok_and(|content| content.is_ok_and(|content| content.to_bytes().is_empty())) {
+        return Ok(());
+    }
+    Err(HttpError::bad_request(
+        "a request has no body; put its parameters into the URL, as in faults/crash?node=2&on=write",
+    ))
+}
+
 impl PageState {
-    async fn handle(&self, request: &Request<Incoming>) -> Result<HttpResponse, HttpError> {
-        match (request.method(), self.policy.authorize(request)?, &self.controls) {
+    async fn handle(&self, request: Request<Incoming>) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let request = Request::from_parts(head, ());
+        let route = self.policy.authorize(&request)?;
+        refuse_content(body).await?;
+        match (request.method(), route, &self.controls) {
             (&Method::GET, "", _) => Ok(self.page()),
             (&Method::GET, "now", _) => {
                 let snapshot = self.snapshots.latest().await;

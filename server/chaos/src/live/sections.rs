@@ -16,7 +16,7 @@ use super::snapshot::ClusterSnapshot;
 use crate::failover;
 use crate::rounds::RoundResult;
 use crate::scheduled_fault::ScheduledFault;
-use crate::timeline::{RoundTimeline, TimelineEntry, TimelineEvent, outage};
+use crate::timeline::{PAUSE_RESOLUTION, RoundTimeline, TimelineEntry, outage};
 
 /// Failovers that the page shows.
 const FAILOVERS_MAX: usize = 20;
@@ -64,7 +64,7 @@ impl FailoverBoard {
     pub fn end_round(&self, round: &RoundResult) {
         let Some(rounds) = &self.rounds else { return };
         let mut rounds = rounds.lock();
-        let result = round.verdict.sentence();
+        let result = round.sentence();
         let title = std::mem::take(&mut rounds.current_title);
         rounds.finished_html.push_front(failover_html(&title, &result, &round.events));
         rounds.finished_html.truncate(FAILOVERS_MAX);
@@ -86,7 +86,7 @@ impl FailoverBoard {
             let earlier = earlier.iter().rev().take(FAILOVERS_MAX);
             let earlier =
                 earlier.map(|events| failover_html("", &format_age(events, now), events)).collect();
-            return (current_failover_html("", &format_age(latest, now), latest, now), earlier);
+            return (self.current_failover_html("", &format_age(latest, now), latest), earlier);
         };
         let rounds = rounds.lock();
         let survived = match rounds.total {
@@ -95,30 +95,31 @@ impl FailoverBoard {
         };
         let latest = match rounds.current_title.as_str() {
             "" => format!("<p>{survived}</p>\n"),
-            title => current_failover_html(title, &survived, &entries, now),
+            title => self.current_failover_html(title, &survived, &entries),
         };
         (latest, rounds.finished_html.iter().map(String::as_str).collect())
     }
-}
 
-/// The latest failover, which may not be over.
-fn current_failover_html(
-    title: &str,
-    remark: &str,
-    events: &[TimelineEntry],
-    now: Duration,
-) -> String {
-    let is_served = outage(events).is_some();
-    let injected =
-        events.iter().find(|entry| matches!(entry.event, TimelineEvent::FaultInjected { .. }));
-    let since = injected.map(|injected| now.saturating_sub(injected.at));
-    let shown = failover_html(title, remark, events);
-    match since.filter(|since| !is_served && *since < IN_PROGRESS_MAX) {
-        Some(since) => format!(
-            "{shown}<p data-busy>Nothing is served yet, after {}.</p>\n",
-            format_seconds(since)
-        ),
-        None => shown,
+    /// The latest failover, which may not be over.
+    fn current_failover_html(&self, title: &str, remark: &str, events: &[TimelineEntry]) -> String {
+        let shown = failover_html(title, remark, events);
+        let Some(began) = failover::split_failovers(events).first().map(|events| events[0].at)
+        else {
+            return shown;
+        };
+        let wait = self.timeline.current_wait();
+        if wait > outage(events).unwrap_or_default() + PAUSE_RESOLUTION {
+            let wait = format_seconds(wait);
+            return format!("{shown}<p data-busy>A client has been waiting for {wait}.</p>\n");
+        }
+        if outage(events).is_some() {
+            return shown;
+        }
+        let is_recent = self.timeline.elapsed().saturating_sub(began) < IN_PROGRESS_MAX;
+        format!(
+            "{shown}<p{}>No pause is measured yet. Only clients of the address for any node count.</p>\n",
+            if is_recent { " data-busy" } else { "" }
+        )
     }
 }
 
@@ -292,8 +293,9 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::client_waits::ResponseKind;
     use crate::fault::Fault;
-    use crate::timeline::RequestTimes;
+    use crate::timeline::TimelineEvent;
 
     #[test]
     fn names_stay_text() {
@@ -334,8 +336,8 @@ mod tests {
         assert!(board.html().0.contains("data-busy"));
         timeline.record(TimelineEvent::Fenced { node: one, by: two });
         timeline.record(TimelineEvent::Connected { node: two });
-        let now = Instant::now();
-        timeline.record_response(RequestTimes { connected_at: now, forwarded_at: now }, true);
+        timeline.waits.lock().on_connect(1, Instant::now());
+        timeline.record_response(1, ResponseKind::Service { is_write: true }, true);
         let (page, _) = board.html();
         let steps = ["Fault", "Fenced", "Taken over", "Served", "First write"];
         let positions: Vec<_> = steps.map(|step| page.find(&format!("<b>{step}</b>"))).to_vec();

@@ -8,8 +8,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context, anyhow, bail};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::ports::RandomSource;
@@ -19,12 +20,14 @@ use holdfast_host::certificates::{
 };
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::{
-    FenceSettings, Forwarding, MaintenanceSettings, NodeConfig, NodeTimers, WitnessSettings,
+    ConsoleSettings, FenceSettings, Forwarding, MaintenanceSettings, NodeConfig, NodeTimers,
+    WitnessSettings,
 };
 use holdfast_host::data_directory::{DataDirectory, InitMode};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::rpc::epm;
 use holdfast_proto::types::{NodeId, VolumeId};
+use holdfast_system::duration::parse_duration_or_seconds;
 use holdfast_system::files::write_atomically;
 use holdfast_system::input::SizeLimit;
 use parking_lot::Mutex;
@@ -39,6 +42,8 @@ pub const DEV_STATE_FILE: &str = "dev.toml";
 /// The proxy's address on loopback, from which it also connects to the nodes. They have lower ones.
 pub const PROXY_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 100);
 const VOLUME: VolumeId = VolumeId(1);
+/// The limit of `timers.drain_grace_ms`.
+const DRAIN_GRACE_MAX: Duration = Duration::from_secs(240);
 
 /// The ports for clients. They are the same on every node.
 #[derive(Clone, Copy)]
@@ -49,6 +54,21 @@ pub struct ClientPorts {
     pub witness: Option<u16>,
     /// The nodes have endpoint mappers.
     pub endpoint_mapper: bool,
+    /// The nodes serve the console, at any free port.
+    pub console: bool,
+}
+
+/// The parts of the nodes' configuration that may differ from one run to the next.
+pub struct NodeSettings {
+    pub fence: FenceSettings,
+    /// None for the default.
+    pub drain_grace: Option<Duration>,
+}
+
+pub fn parse_drain_grace(text: &str) -> anyhow::Result<Duration> {
+    let grace = parse_duration_or_seconds(text).filter(|grace| *grace <= DRAIN_GRACE_MAX);
+    grace
+        .with_context(|| format!("write a time from 0 to {DRAIN_GRACE_MAX:?}, such as 500ms or 5s"))
 }
 
 /// What a new cluster is like. An existing one keeps what it has.
@@ -85,6 +105,33 @@ pub struct DevState {
     pub passwords: BTreeMap<String, String>,
 }
 
+impl DevState {
+    /// Refuses options that an existing cluster was not created with.
+    fn ensure_shape(&self, shape: ClusterShape, root: &Path) -> anyhow::Result<()> {
+        let ClusterShape { nodes, tls, moving_volume } = shape;
+        if let Some(nodes) = nodes.filter(|nodes| *nodes != self.nodes) {
+            bail!(
+                "{}: the cluster in this directory has {} nodes, not {nodes}; leave --nodes out, or \
+                 take another --dir",
+                root.display(),
+                self.nodes
+            );
+        }
+        let new_options = [
+            ("--tls", tls && !self.tls),
+            ("--moving-volume", moving_volume && !self.moving_volume),
+        ];
+        if let Some((option, _)) = new_options.iter().find(|(_, is_new)| *is_new) {
+            bail!(
+                "{}: the cluster in this directory was created without {option}; leave it out, or take \
+                 another --dir",
+                root.display()
+            );
+        }
+        Ok(())
+    }
+}
+
 /// The cluster's directory. A scratch directory is removed when this is dropped.
 struct ClusterRoot {
     path: PathBuf,
@@ -119,7 +166,8 @@ impl Drop for ClusterRoot {
 pub struct ClusterLayout {
     root: ClusterRoot,
     ports: ClientPorts,
-    fence: FenceSettings,
+    console_port: Option<u16>,
+    settings: NodeSettings,
     /// True if the cluster existed before.
     pub reopened: bool,
     state: Mutex<DevState>,
@@ -134,7 +182,7 @@ impl ClusterLayout {
         dir: Option<&Path>,
         shape: ClusterShape,
         ports: ClientPorts,
-        fence: FenceSettings,
+        settings: NodeSettings,
     ) -> anyhow::Result<ClusterLayout> {
         let ClusterShape { nodes, tls, moving_volume } = shape;
         let cluster_root = ClusterRoot::create(dir)?;
@@ -153,6 +201,7 @@ impl ClusterLayout {
             Some(state) => ReservedPort::take(node_count, state.peer_port)?,
             None => ReservedPort::for_peers(node_count, smb.number)?,
         };
+        let console = ports.console.then(|| ReservedPort::take(node_count, 0)).transpose()?;
         let state = stored.unwrap_or(DevState {
             nodes: node_count,
             peer_port: peer.number,
@@ -161,33 +210,16 @@ impl ClusterLayout {
             user: None,
             passwords: BTreeMap::new(),
         });
-        if let Some(nodes) = nodes.filter(|nodes| *nodes != state.nodes) {
-            bail!(
-                "{}: the cluster in this directory has {} nodes, not {nodes}; leave --nodes out, or \
-                 take another --dir",
-                root.display(),
-                state.nodes
-            );
-        }
-        let new_options = [
-            ("--tls", tls && !state.tls),
-            ("--moving-volume", moving_volume && !state.moving_volume),
-        ];
-        if let Some((option, _)) = new_options.iter().find(|(_, is_new)| *is_new) {
-            bail!(
-                "{}: the cluster in this directory was created without {option}; leave it out, or take \
-                 another --dir",
-                root.display()
-            );
-        }
+        state.ensure_shape(shape, root)?;
         let layout = ClusterLayout {
             root: cluster_root,
             ports: ClientPorts { smb: smb.number, ..ports },
-            fence,
+            console_port: console.as_ref().map(|port| port.number),
+            settings,
             reopened,
             state: Mutex::new(state),
             _lock: lock,
-            _reserved_ports: [smb, peer].into_iter().chain(witness).collect(),
+            _reserved_ports: [smb, peer].into_iter().chain(witness).chain(console).collect(),
         };
         layout.write_configs().await?;
         Ok(layout)
@@ -225,6 +257,9 @@ impl ClusterLayout {
         let DevState { peer_port, tls, moving_volume, .. } = self.state();
         let device = DeviceSettings { kind: DeviceKind::Emulated, mount_options: None };
         let peer_address = |node| PeerAddress::Ip((node_ip(node), peer_port).into());
+        let mut timers = NodeTimers::default();
+        timers.storage.drain_grace =
+            self.settings.drain_grace.unwrap_or(timers.storage.drain_grace);
         NodeConfig {
             id: node,
             name: format!("node{}", node.0),
@@ -234,7 +269,7 @@ impl ClusterLayout {
             quic: None,
             address_interface: None,
             metrics: None,
-            console: None,
+            console: self.console_address(node).map(|listen| ConsoleSettings { listen, tls: None }),
             maintenance: MaintenanceSettings::default(),
             allow_faults: true,
             witness: self.ports.witness.map(|port| WitnessSettings {
@@ -249,8 +284,8 @@ impl ClusterLayout {
             volumes: [(VOLUME, self.volume())].into(),
             devices: moving_volume.then_some((VOLUME, device)).into_iter().collect(),
             snapshots: BTreeMap::new(),
-            timers: NodeTimers::default(),
-            fence: self.fence.clone(),
+            timers,
+            fence: self.settings.fence.clone(),
         }
     }
 
@@ -297,6 +332,11 @@ impl ClusterLayout {
     /// Address at which clients connect to a node.
     pub fn address(&self, node: NodeId) -> SocketAddr {
         SocketAddr::from((node_ip(node), self.ports.smb))
+    }
+
+    /// Address of a node's console, if the nodes have one.
+    pub fn console_address(&self, node: NodeId) -> Option<SocketAddr> {
+        self.console_port.map(|port| SocketAddr::from((node_ip(node), port)))
     }
 
     /// The settings that are kept from one run to the next.

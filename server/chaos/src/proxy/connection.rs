@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,10 +20,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connection_crypto::{ConnectionCrypto, DecodedFrame, request_message, response_message};
 use super::credits::CreditThrottle;
-use super::{ProxyState, frames};
+use super::{ProxyState, frames, service};
+use crate::client_waits::ResponseKind;
 use crate::fault::{Fault, FaultLayer};
 use crate::scheduled_fault::{FaultTarget, ScheduledFault};
-use crate::timeline::{RequestTimes, TimelineEvent};
+use crate::timeline::TimelineEvent;
 use crate::trigger_point::MessageKind;
 
 /// How late each message is on a slow connection.
@@ -87,8 +87,8 @@ struct ConnectionState {
     credits: CreditThrottle,
     /// By message id.
     response_actions: BTreeMap<u64, ResponseAction>,
-    /// When each request without a final response was passed on, by message id.
-    forwarded_at: BTreeMap<u64, Instant>,
+    /// What the client waits for, by message id.
+    awaited: BTreeMap<u64, ResponseKind>,
     /// The session that needs a new logon.
     expired_session: Option<SessionId>,
     silent_until: Option<Instant>,
@@ -101,28 +101,26 @@ pub struct ProxyConnection {
     node: NodeId,
     /// Number of the connection.
     id: u64,
-    connected_at: Instant,
     state: Mutex<ConnectionState>,
 }
 
 impl ProxyConnection {
-    pub fn new(shared: Arc<ProxyState>, node: NodeId) -> ProxyConnection {
+    pub fn new(shared: Arc<ProxyState>, node: NodeId, id: u64) -> ProxyConnection {
         let state = ConnectionState {
             crypto: ConnectionCrypto::new(shared.nt_hash.clone()),
             credits: CreditThrottle::new(),
             response_actions: BTreeMap::new(),
-            forwarded_at: BTreeMap::new(),
+            awaited: BTreeMap::new(),
             expired_session: None,
             silent_until: None,
             slow_until: None,
         };
         shared.observer.lock().on_connect();
-        let id = shared.connection_count.fetch_add(1, Ordering::Relaxed);
-        ProxyConnection { shared, node, id, connected_at: Instant::now(), state: Mutex::new(state) }
+        ProxyConnection { shared, node, id, state: Mutex::new(state) }
     }
 
-    /// Passes frames on until one side closes the connection, or a fault does.
-    pub async fn run(self, client: TcpStream, server: TcpStream) {
+    /// Passes frames on until one side closes the connection, or a fault does. Returns false if the client has closed it.
+    pub async fn run(self, client: TcpStream, server: TcpStream) -> bool {
         // Small messages must not wait for more data. A socket that is closed already shows when it
         // is read.
         let _ = client.set_nodelay(true).and_then(|()| server.set_nodelay(true));
@@ -130,13 +128,18 @@ impl ProxyConnection {
         let client_writer = ClientWriter::new(client_writer);
         let (delayed, delayed_frames) = mpsc::unbounded_channel();
         let (mut server_reader, mut server_writer) = server.into_split();
+        let mut is_lost = true;
         let ending = tokio::select! {
-            ending = self.forward_requests(&mut client_reader, &mut server_writer) => ending,
+            ending = self.forward_requests(&mut client_reader, &mut server_writer, &mut is_lost) => ending,
             ending = self.forward_responses(&mut server_reader, &client_writer, &delayed) => ending,
             ending = self.forward_delayed_frames(delayed_frames, &client_writer) => ending,
             () = self.shared.reset.notified() => Err(ConnectionEnd::Reset),
             never = self.end_healed_faults() => match never {},
         };
+        let has_requests = !self.state.lock().awaited.is_empty();
+        if is_lost || has_requests {
+            self.shared.observer.lock().on_connection_lost(has_requests);
+        }
         self.shared.observer.lock().on_disconnect(self.id);
         if let Err(ConnectionEnd::Reset) = ending {
             // The reset is sent when the sockets are closed. If that fails, they are closed in
@@ -144,20 +147,22 @@ impl ProxyConnection {
             let client = client_writer.into_inner().as_ref().set_zero_linger();
             let _ = client.and_then(|()| server_writer.as_ref().set_zero_linger());
         }
+        is_lost
     }
 
     async fn forward_requests(
         &self,
         client: &mut OwnedReadHalf,
         server: &mut OwnedWriteHalf,
+        is_lost: &mut bool,
     ) -> Result<(), ConnectionEnd> {
-        while let Some(frame) = frames::read(client).await? {
-            self.shared.timeline.record_demand();
-            self.wait_if_slow().await;
+        loop {
+            let frame = frames::read(client).await;
+            *is_lost = matches!(frame, Ok(Some(_)));
+            let Some(frame) = frame? else { return Ok(()) };
             let frame = self.process_request(frame).await?;
             frames::write(server, &frame).await?;
         }
-        Ok(())
     }
 
     async fn forward_responses(
@@ -223,28 +228,49 @@ impl ProxyConnection {
         }
     }
 
+    /// Decodes a frame of the client, and records its keys, its credits, and what the client now waits for.
+    fn note_request(&self, frame: &Bytes) -> Option<DecodedFrame> {
+        let mut state = self.state.lock();
+        let decoded = state.crypto.decode(frame, Sender::Client);
+        let mut is_awaited = decoded.is_none();
+        for part in decoded.iter().flat_map(|decoded| &decoded.messages) {
+            state.crypto.observe_request(part);
+            if part.header.command != Opcode::CANCEL {
+                state.credits.spend(part.header.credit_charge);
+            }
+            if let Some(expected) = service::expected_response(part) {
+                state.awaited.insert(part.header.message_id, expected);
+                is_awaited = true;
+            }
+        }
+        if is_awaited {
+            self.shared.timeline.waits.lock().on_request(self.id, Instant::now());
+        }
+        decoded
+    }
+
+    /// Records a response as the client gets it.
+    fn note_response(&self, state: &mut ConnectionState, header: &Header) {
+        if service::is_answer(header)
+            && let Some(expected) = state.awaited.remove(&header.message_id)
+        {
+            let kind = service::actual_response(expected, header.status);
+            self.shared.timeline.record_response(self.id, kind, state.awaited.is_empty());
+        } else if header.command == Opcode::NEGOTIATE {
+            // The request was one of SMB 1.
+            self.shared.timeline.record_response(self.id, ResponseKind::Logon, true);
+        }
+    }
+
     /// Counts the requests of a frame, injects the faults that they trigger, and returns the frame
     /// to forward.
     async fn process_request(&self, frame: Bytes) -> Result<Bytes, ConnectionEnd> {
-        let decoded = {
-            let mut state = self.state.lock();
-            let Some(decoded) = state.crypto.decode(&frame, Sender::Client) else {
-                return Ok(frame);
-            };
-            for part in &decoded.messages {
-                state.crypto.observe_request(part);
-                if part.header.command != Opcode::CANCEL {
-                    state.credits.spend(part.header.credit_charge);
-                }
-            }
-            decoded
-        };
+        let decoded = self.note_request(&frame);
+        self.wait_if_slow().await;
+        let Some(decoded) = decoded else { return Ok(frame) };
         for part in &decoded.messages {
             self.count_and_trigger(MessageKind::Request(part.header.command), part).await?;
         }
-        let answered = decoded.messages.iter().filter(|part| part.header.command != Opcode::CANCEL);
-        let times = answered.map(|part| (part.header.message_id, Instant::now()));
-        self.state.lock().forwarded_at.extend(times);
         Ok(self.replace_refused_requests(&decoded).unwrap_or(frame))
     }
 
@@ -396,6 +422,8 @@ impl ProxyConnection {
     fn process_response(&self, frame: Bytes) -> Result<(Bytes, FrameDelivery), ConnectionEnd> {
         let mut state = self.state.lock();
         let Some(decoded) = state.crypto.decode(&frame, Sender::Server) else {
+            let is_last = state.awaited.is_empty();
+            self.shared.timeline.record_response(self.id, service::UNREADABLE_RESPONSE, is_last);
             return Ok((frame, FrameDelivery::Once));
         };
         let mut delivery = FrameDelivery::Once;
@@ -407,8 +435,6 @@ impl ProxyConnection {
             let is_final = header.status != NtStatus::PENDING;
             let action =
                 is_final.then(|| state.response_actions.remove(&header.message_id)).flatten();
-            let forwarded_at =
-                is_final.then(|| state.forwarded_at.remove(&header.message_id)).flatten();
             header.credits = state.credits.grant(header.credits, Instant::now());
             is_changed |= header.credits != part.header.credits;
             match action {
@@ -426,19 +452,13 @@ impl ProxyConnection {
                     let message = response_message(&ErrorResponse::default().into(), &header);
                     let refusal = Part { header, message: message.clone().into() };
                     self.shared.observer.lock().on_response(self.id, &refusal);
+                    self.note_response(&mut state, &header);
                     messages.push(message);
                     continue;
                 }
                 None => {
                     self.shared.observer.lock().on_response(self.id, part);
-                    if let Some(forwarded_at) = forwarded_at.filter(|_| counts_as_service(&header))
-                    {
-                        let request =
-                            RequestTimes { connected_at: self.connected_at, forwarded_at };
-                        self.shared
-                            .timeline
-                            .record_response(request, header.command == Opcode::WRITE);
-                    }
+                    self.note_response(&mut state, &header);
                 }
             }
             if header.command == Opcode::SESSION_SETUP && header.status == NtStatus::SUCCESS {
@@ -454,13 +474,4 @@ impl ProxyConnection {
         };
         Ok((changed.unwrap_or(frame), delivery))
     }
-}
-
-/// True for a successful response to a request that works with the share.
-fn counts_as_service(header: &Header) -> bool {
-    let is_logon = matches!(
-        header.command,
-        Opcode::NEGOTIATE | Opcode::SESSION_SETUP | Opcode::TREE_CONNECT | Opcode::ECHO
-    );
-    header.status == NtStatus::SUCCESS && !is_logon
 }

@@ -6,11 +6,12 @@ mod connection_crypto;
 mod credits;
 mod frames;
 mod observer;
+mod service;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_proto::auth::ntlmv2::NtHash;
@@ -112,6 +113,11 @@ impl FaultProxy {
         (std::mem::take(&mut round.message_counts), std::mem::take(&mut round.pending_faults))
     }
 
+    /// True if a fault has taken a connection from the command while that still needed one.
+    pub fn was_interrupted(&self) -> bool {
+        self.shared.observer.lock().was_interrupted()
+    }
+
     /// What the server saw in the round, as far as it explains a failure.
     pub fn take_observations(&self) -> Vec<String> {
         self.shared.observer.lock().finish()
@@ -195,11 +201,15 @@ async fn accept(listener: TcpListener, shared: Arc<ProxyState>) -> ! {
 }
 
 async fn serve(client: TcpStream, shared: Arc<ProxyState>) {
-    shared.timeline.record_demand();
-    let Some((node, server)) = shared.connect().await else { return };
-    shared.timeline.record(TimelineEvent::Connected { node });
-    ProxyConnection::new(Arc::clone(&shared), node).run(client, server).await;
-    shared.timeline.record(TimelineEvent::Disconnected);
+    let id = shared.connection_count.fetch_add(1, Ordering::Relaxed);
+    shared.timeline.waits.lock().on_connect(id, Instant::now());
+    let mut is_lost = true;
+    if let Some((node, server)) = shared.connect(id).await {
+        shared.timeline.record(TimelineEvent::Connected { node });
+        is_lost = ProxyConnection::new(Arc::clone(&shared), node, id).run(client, server).await;
+        shared.timeline.record(TimelineEvent::Disconnected);
+    }
+    shared.timeline.waits.lock().on_disconnect(id, is_lost, Instant::now());
 }
 
 /// The nodes of a local cluster recognize the proxy by its address, and offer its clients no multichannel.
@@ -214,13 +224,18 @@ async fn connect_to_node(address: SocketAddr) -> io::Result<TcpStream> {
 
 impl ProxyState {
     /// Connects to the node that serves clients now, or else to the next one.
-    async fn connect(&self) -> Option<(NodeId, TcpStream)> {
+    async fn connect(&self, connection: u64) -> Option<(NodeId, TcpStream)> {
+        let note_wait = || self.timeline.waits.lock().on_no_node(connection, Instant::now());
+        if self.admission_lock.try_read().is_err() {
+            note_wait();
+        }
         let _admitted = self.admission_lock.read().await;
         let deadline = Instant::now() + FIND_NODE_TIMEOUT;
         while Instant::now() < deadline {
             if let Some(connected) = self.try_connect().await {
                 return Some(connected);
             }
+            note_wait();
             sleep(RETRY_DELAY).await;
         }
         None

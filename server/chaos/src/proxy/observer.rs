@@ -34,6 +34,9 @@ pub struct ClientObserver {
     lost_requests: Vec<ObservedRequest>,
     is_fault_injected: bool,
     has_reconnected: bool,
+    /// A connection has ended after a fault, and not by the client's choice.
+    has_lost_connection: bool,
+    was_interrupted: bool,
     observations: Vec<String>,
     errors: BTreeSet<(Opcode, NtStatus)>,
     /// Errors that rounds without faults have, too.
@@ -90,6 +93,17 @@ impl ClientObserver {
     /// Records a new connection of the client.
     pub fn on_connect(&mut self) {
         self.has_reconnected = true;
+        self.was_interrupted |= self.has_lost_connection;
+    }
+
+    /// Records that a connection has ended before the client was done with it. `has_requests` says that the client was waiting.
+    pub fn on_connection_lost(&mut self, has_requests: bool) {
+        self.has_lost_connection |= self.is_fault_injected;
+        self.was_interrupted |= self.is_fault_injected && has_requests;
+    }
+
+    pub fn was_interrupted(&self) -> bool {
+        self.was_interrupted
     }
 
     /// Records a request before it is forwarded.

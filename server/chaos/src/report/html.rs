@@ -56,7 +56,7 @@ fn round_html(report: &ChaosReport, round: &RoundResult) -> String {
         "<article>\n<h3>{symbol} Round {}: {}</h3>\n<p>{}</p>\n{}",
         round.number,
         escape(faults.join(", ")),
-        escape(round.verdict.sentence()),
+        escape(round.sentence()),
         failover::outage_html(&round.events)
     );
     text += &match failover::timeline_html(&round.events) {

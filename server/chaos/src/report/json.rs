@@ -29,11 +29,13 @@ enum ReportLine<'r> {
         survived: bool,
         /// True if no fault came, and the command succeeded.
         skipped: bool,
+        /// False if the command has never needed a connection that a fault has ended.
+        interrupted: bool,
         /// Why the command did not survive.
         reason: Option<&'r str>,
         faults: Vec<FaultLine>,
         seconds: f64,
-        /// Time from the fault to the next successful response.
+        /// The longest pause of the command after a fault.
         outage_seconds: Option<f64>,
         left_behind: usize,
         /// What the server saw of a command that did not survive, in sentences.
@@ -94,6 +96,7 @@ pub fn round_line(report: &ChaosReport, round: &RoundResult) -> Result<String, s
         round: round.number,
         survived: round.verdict.is_survival(),
         skipped: round.verdict == RoundVerdict::Skipped,
+        interrupted: round.was_interrupted,
         reason: match &round.verdict {
             RoundVerdict::Failed(reason) => Some(reason),
             RoundVerdict::Survived | RoundVerdict::ExpectedFailure | RoundVerdict::Skipped => None,

@@ -69,6 +69,10 @@ fn write_test_case(
         ("time", seconds(round.duration).as_str()),
     ]);
     match &round.verdict {
+        RoundVerdict::Survived if round.was_spared() => case.write_inner_content(|writer| {
+            let output = writer.create_element("system-out");
+            output.write_text_content(BytesText::new(&round.sentence())).map(drop)
+        })?,
         RoundVerdict::Survived | RoundVerdict::ExpectedFailure => case.write_empty()?,
         RoundVerdict::Skipped => {
             case.write_inner_content(|writer| write_result(writer, "skipped", "no fault came", ""))?

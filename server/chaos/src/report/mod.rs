@@ -265,6 +265,7 @@ mod tests {
                 entry(200, TimelineEvent::Served { outage: Duration::from_millis(100) }),
             ],
             observations: vec!["it answered write:3 (\"<b>\") with STATUS_FILE_CLOSED".to_owned()],
+            was_interrupted: true,
         };
         let formats = OutputFormats { json: false, junit: None, html: None };
         let command = vec!["sh".into(), "-c".into(), "echo '<ROUNDS>'".into()];

@@ -1,6 +1,6 @@
 //! Results as text for people.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::types::NodeId;
 use holdfast_system::duration::format_seconds;
@@ -8,7 +8,7 @@ use holdfast_system::duration::format_seconds;
 use super::{ChaosReport, RunSetup};
 use crate::fault::{Fault, FaultLayer};
 use crate::program::indented_tail;
-use crate::rounds::{BaselineRun, RoundResult, RoundVerdict};
+use crate::rounds::{BaselineRun, NEVER_INTERRUPTED, RoundResult, RoundVerdict};
 use crate::scheduled_fault::ScheduledFault;
 use crate::timeline::{TimelineEvent, outage};
 use crate::trigger_point::MessageKind;
@@ -39,6 +39,9 @@ pub fn round_line(round: &RoundResult) -> String {
     let scheduled_faults: Vec<String> =
         round.faults.iter().map(|scheduled| format_fault(round, scheduled)).collect();
     let result = match &round.verdict {
+        RoundVerdict::Survived if round.was_spared() => {
+            &format!("survived, but {NEVER_INTERRUPTED}")
+        }
         RoundVerdict::Survived => "survived",
         RoundVerdict::ExpectedFailure => "failed and said so, which is right",
         RoundVerdict::Skipped => "skipped",
@@ -46,7 +49,7 @@ pub fn round_line(round: &RoundResult) -> String {
     };
     let waited = match outage(&round.events) {
         Some(outage) if !round.verdict.is_failure() => {
-            format!(", served again after {}", format_seconds(outage))
+            format!(", longest pause {}", format_seconds(outage))
         }
         _ => String::new(),
     };
@@ -99,6 +102,7 @@ pub fn summary(report: &ChaosReport) -> String {
     for (fault, (survived, total)) in &faults {
         text += &format!("  {:<16} {survived} of {total}\n", fault.name());
     }
+    text += &format_untested_faults(&report.rounds);
     text += &format_uncompared_files(&report.uncompared_files);
     let mut shown = Vec::new();
     for round in report.rounds.iter().filter(|round| round.verdict.is_failure()) {
@@ -123,6 +127,23 @@ pub fn summary(report: &ChaosReport) -> String {
             report.repeat_command(round)
         );
         shown.push(faults);
+    }
+    text
+}
+
+fn format_untested_faults(rounds: &[RoundResult]) -> String {
+    let faults: BTreeSet<Fault> = rounds.iter().flat_map(RoundResult::untested_faults).collect();
+    if faults.is_empty() {
+        return String::new();
+    }
+    let names: Vec<&str> = faults.iter().map(|fault| fault.name()).collect();
+    let mut text = format!(
+        "\n{NEVER_INTERRUPTED} in some rounds, which therefore do not show that it can reconnect:\n  {}\n",
+        names.join(", ")
+    );
+    if faults.iter().any(|fault| fault.is_planned_stop()) {
+        text += "  A planned stop waits for a client that cannot reconnect. --drain-grace 0 ends that wait, and so does\n  \
+                 timers.drain_grace_ms = 0 in a running cluster.\n";
     }
     text
 }
