@@ -22,3 +22,5 @@ pub mod own_process;
 pub mod random;
 #[cfg(not(madsim))]
 pub mod snapshot_command;
+#[cfg(not(madsim))]
+pub mod wireguard;

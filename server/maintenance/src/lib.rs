@@ -13,4 +13,5 @@ pub mod scrub;
 pub mod service;
 mod state_directory;
 mod tree;
+pub mod tunnel;
 pub mod volume_job;

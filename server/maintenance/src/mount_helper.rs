@@ -23,13 +23,15 @@ use holdfast_terminal::{CommandResult, block_on};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
+use crate::tunnel;
+
 pub const LONG_ABOUT: &str = "Mount and unmount volumes for this host's node.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
     [volume.device], [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
     It attaches and detaches the devices of moving volumes, as the configuration file said when the helper started. The \
     node can name neither a path nor a command, so only root should be able to change that file. The helper refuses a \
     file that users other than root and the node's can change. If the helper is stopped \
-    while no node runs, it unmounts the volumes.\n\n\
+    while no node runs, it unmounts the volumes. It also keeps the WireGuard tunnel of a mirror that has one.\n\n\
     After a fence on shared storage, the helper unmounts the volume, runs the unfence_command if there is one, and \
     mounts the volume as /etc/fstab says. The volume's path must be the mount point there. What other programs have not \
     yet written through the old mount is lost.";
@@ -64,6 +66,12 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
     if let Some(Risk { problem, remedy }) = check_access(&config_path, &config)? {
         tracing::warn!("{problem} To prevent that, {remedy}");
     }
+    let has_mirror =
+        moving_volumes.iter().any(|volume| matches!(volume.device.kind, DeviceKind::Drbd { .. }));
+    // DRBD cannot listen before the tunnel has its address. Without the tunnel, this host can still serve alone.
+    if has_mirror && let Err(error) = tunnel::bring_up() {
+        tracing::error!("the mirror cannot connect without its tunnel: {error:#}");
+    }
     // Requests for a remount are files, which wait for the helper.
     if moving_volumes.is_empty() {
         notify_ready();
@@ -76,6 +84,7 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
             biased;
             _ = join_all(remounts), if !volumes.is_empty() => Ok(()),
             ended = serve_devices(&config, &moving_volumes), if !moving_volumes.is_empty() => ended,
+            never = tunnel::keep(), if has_mirror => never,
         }
     })
 }

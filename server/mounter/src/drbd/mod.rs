@@ -6,13 +6,13 @@ pub mod creation;
 mod resource_file;
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use holdfast_device::DeviceError;
 use holdfast_system::files::{with_path, write_atomically};
 
-pub use self::resource_file::MirrorEnds;
+pub use self::resource_file::{MirrorEnds, TUNNEL_ADDRESSES, TUNNEL_NETWORK, is_tunnel_address};
 use crate::driver::drbd::PACKAGE;
 use crate::driver::drbd::configuration::Configuration;
 use crate::host::{LocalHost, Programs, system_program};
@@ -69,6 +69,14 @@ impl DrbdResource<'_> {
         // The command fails for a resource that is down.
         let show = system_program("drbdsetup", PACKAGE, &["show", self.name])?.time_limit(None);
         Ok(Configuration::parse(&LocalHost.finish(show)?.stdout, self.name))
+    }
+
+    /// The addresses of both hosts in the configuration files. `None` for a server that has no peer yet.
+    pub fn peer_addresses(&self) -> Result<Option<Vec<IpAddr>>, DeviceError> {
+        let files = Configuration::parse(&self.query("dump")?, self.name);
+        let files =
+            files.ok_or_else(|| DeviceError(format!("DRBD has no resource {}", self.name)))?;
+        Ok(resource_file::peer_addresses(&files))
     }
 
     pub fn configured_disk(&self) -> Result<String, DeviceError> {

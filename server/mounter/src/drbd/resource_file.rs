@@ -1,9 +1,10 @@
 //! Writes the file of a resource, and changes single statements in it. All else that an administrator has written there stays.
 
 use std::cmp::Reverse;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_device::DeviceError;
+use serde::{Deserialize, Serialize};
 
 use super::creation::{DEVICE, RESOURCE, RESOURCE_NAME};
 use crate::driver::drbd::configuration::{Configuration, Statement};
@@ -13,7 +14,21 @@ const NO_PEER_PORT: u16 = 7788;
 /// A limit of DRBD.
 const SECRET_BYTES_MAX: usize = 63;
 
+/// The network within a mirror's tunnel, with the length of its prefix. Nodes offer no link-local address to clients.
+pub const TUNNEL_NETWORK: (Ipv4Addr, u8) = (Ipv4Addr::new(169, 254, 77, 88), 29);
+/// For the two servers, and for the successor of one.
+pub const TUNNEL_ADDRESSES: [Ipv4Addr; 3] = [
+    Ipv4Addr::new(169, 254, 77, 89),
+    Ipv4Addr::new(169, 254, 77, 90),
+    Ipv4Addr::new(169, 254, 77, 91),
+];
+
+pub fn is_tunnel_address(address: IpAddr) -> bool {
+    TUNNEL_ADDRESSES.iter().any(|known| address == *known)
+}
+
 /// The two ends of the mirror that `holdfast setup` has created, as this host sees them.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct MirrorEnds {
     pub own_name: String,
     pub own: SocketAddr,
@@ -30,7 +45,17 @@ impl MirrorEnds {
         Ok(new_node.map_or(present.clone(), |node| secret_for(&present, node)))
     }
 
-    /// Fails if an administrator has given the mirror a network of their own.
+    /// The same mirror between other addresses.
+    pub fn between(self, own: IpAddr, peer: IpAddr) -> MirrorEnds {
+        let port = self.own.port();
+        MirrorEnds {
+            own: SocketAddr::new(own, port),
+            peer: Some(SocketAddr::new(peer, port)),
+            ..self
+        }
+    }
+
+    /// Fails if an administrator has edited the sections of the hosts.
     pub fn check_file(&self) -> Result<(), DeviceError> {
         self.edit(&RESOURCE.read_file()?).map(drop)
     }
@@ -100,16 +125,27 @@ resource {RESOURCE_NAME} {{
         ))
     }
 
-    /// A server without a peer may get another address together with its first peer.
+    /// A server without a peer may get another address together with its first peer. So may one whose peer
+    /// decides for or against the tunnel.
     fn has_unedited_hosts(&self, file: &Configuration) -> bool {
         let [own, peer] = file.hosts()[..] else { return false };
         let (Some(own_address), Some(peer_address)) = (sole_address(own), sole_address(peer))
         else {
             return false;
         };
+        let has_tunnel = is_tunnel_address(own_address.ip()) || is_tunnel_address(self.own.ip());
         peer_address.port() == NO_PEER_PORT
-            || own.words == ["on", &self.own_name] && own_address == self.own
+            || own.words == ["on", &self.own_name] && (own_address == self.own || has_tunnel)
     }
+}
+
+/// `None` if both hosts have the same address, as in the file of a server without a peer.
+pub(super) fn peer_addresses(files: &Configuration) -> Option<Vec<IpAddr>> {
+    let statements = files.statements("address").into_iter().chain(files.statements("floating"));
+    let addresses: Vec<SocketAddr> =
+        statements.filter_map(|statement| statement.words.last()?.parse().ok()).collect();
+    let is_alone = matches!(addresses[..], [one, other] if one.ip() == other.ip());
+    (!is_alone).then(|| addresses.iter().map(SocketAddr::ip).collect())
 }
 
 /// `None` if the section has other settings, which its replacement would lose.
@@ -201,6 +237,26 @@ mod tests {
         let second = ends("[2001:db8::1]:7789", Some("[2001:db8::4]:7789"), "sdb-4");
         assert_eq!(first.edit(&file(&alone)), Ok(file(&first)));
         assert_eq!(second.edit(&file(&first)), Ok(file(&second)));
+    }
+
+    #[test]
+    fn a_mirror_enters_and_leaves_the_tunnel() {
+        let clear = pair("9f3a");
+        let tunnel = clear.clone().between(TUNNEL_ADDRESSES[0].into(), TUNNEL_ADDRESSES[1].into());
+        assert_eq!(tunnel.edit(&clear.new_file("sdb")), Ok(tunnel.new_file("sdb")));
+        assert_eq!(clear.edit(&tunnel.new_file("sdb")), Ok(clear.new_file("sdb")));
+    }
+
+    #[test]
+    fn a_server_that_is_alone_has_no_peer_address() {
+        let addresses = |ends: MirrorEnds| {
+            peer_addresses(&Configuration::parse(&ends.new_file("sdb"), RESOURCE_NAME).unwrap())
+        };
+        assert_eq!(addresses(ends("192.0.2.1:7789", None, "9f3a")), None);
+        assert_eq!(
+            addresses(pair("9f3a")).unwrap(),
+            [IpAddr::from([192, 0, 2, 1]), [192, 0, 2, 2].into()]
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 mod interfaces;
 mod link;
-mod netlink;
+pub(crate) mod netlink;
 mod probe;
 
 use std::io;

@@ -1,5 +1,5 @@
 //! Requests to the kernel about interfaces (rtnetlink(7)): reading a link, reading its addresses, and adding or removing
-//! an address.
+//! an address. The socket also carries requests of generic netlink.
 
 use std::io;
 use std::net::IpAddr;
@@ -16,8 +16,10 @@ use netlink_packet_route::address::{
 };
 use netlink_packet_route::link::{LinkFlags, LinkHeader, LinkLayerType, LinkMessage};
 use rustix::io::Errno;
-use rustix::net::netlink::SocketAddrNetlink;
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
+use rustix::net::netlink::{self, SocketAddrNetlink};
+use rustix::net::{
+    AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt,
+};
 
 use crate::addresses::frames::HardwareAddress;
 
@@ -25,6 +27,8 @@ use crate::addresses::frames::HardwareAddress;
 const NLMSG_ERROR: u16 = 2;
 /// Type of the message that ends a dump.
 const NLMSG_DONE: u16 = 3;
+/// Length of `struct nlmsghdr`.
+const MESSAGE_HEADER_LEN: usize = 16;
 /// Length of `struct ifinfomsg`, which precedes the attributes of a link.
 const LINK_HEADER_LEN: usize = 16;
 /// Type of the attribute with the hardware address of a link.
@@ -60,9 +64,17 @@ pub struct NetlinkSocket {
 
 impl NetlinkSocket {
     pub fn open() -> io::Result<NetlinkSocket> {
+        NetlinkSocket::with_protocol(None)
+    }
+
+    pub fn open_generic() -> io::Result<NetlinkSocket> {
+        NetlinkSocket::with_protocol(Some(netlink::GENERIC))
+    }
+
+    fn with_protocol(protocol: Option<Protocol>) -> io::Result<NetlinkSocket> {
         let flags = SocketFlags::CLOEXEC;
         let socket =
-            rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
+            rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
         sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(REPLY_TIMEOUT))?;
         rustix::net::bind(&socket, &SocketAddrNetlink::new(0, 0))?;
         Ok(NetlinkSocket { socket, sequence: 0 })
@@ -133,8 +145,28 @@ impl NetlinkSocket {
         message.header.sequence_number = self.sequence;
         let mut bytes = Vec::new();
         message.emit(&mut bytes).map_err(io::Error::other)?;
+        self.exchange(&bytes)
+    }
+
+    /// Like `request`, for a payload that the caller has encoded.
+    pub fn request_raw(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        payload: &[u8],
+    ) -> io::Result<Vec<Vec<u8>>> {
+        self.sequence = self.sequence.wrapping_add(1);
+        let length = ((MESSAGE_HEADER_LEN + payload.len()) as u32).to_ne_bytes();
+        let flags = (NLM_F_REQUEST | flags).to_ne_bytes();
+        let sequence = self.sequence.to_ne_bytes();
+        self.exchange(
+            &[&length[..], &kind.to_ne_bytes(), &flags, &sequence, &[0; 4], payload].concat(),
+        )
+    }
+
+    fn exchange(&mut self, bytes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         let kernel = SocketAddrNetlink::new(0, 0);
-        rustix::net::sendto(&self.socket, &bytes, SendFlags::empty(), &kernel)?;
+        rustix::net::sendto(&self.socket, bytes, SendFlags::empty(), &kernel)?;
 
         let mut payloads = Vec::new();
         let mut buffer = vec![0; 64 << 10];
