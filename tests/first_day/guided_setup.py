@@ -74,6 +74,7 @@ def check_refusals_of_setup(host):
     refused(host, f"{SETUP} --volume /root --yes", "root file system")
     refused(host, f"{SETUP}-absent --yes", "name a program that is on this host")
     refused(host, f"{SETUP} --interface eth9 --yes", "no interface eth9")
+    refused(host, f"{SETUP} --mirror-in-clear --yes", "need a second server for a mirror")
     refused(host, SETUP, "add --yes")
     example = host.file(CONFIGURATION).read_text()
     host.file(CONFIGURATION).write_text(f"{example}# edited\n")
@@ -86,9 +87,9 @@ def check_refusals_of_setup(host):
 def check_questions(host):
     """On a terminal, `setup` needs no options."""
     host.file("/etc/hosts").write_text("192.0.2.3 third\n")
-    answers = "192.0.2.2\nthird\n/usr/local/sbin/holdfast-fence\nFILES\nno\n"
+    answers = "192.0.2.2\nthird\n/usr/local/sbin/holdfast-fence\nFILES\nyes\nroot\nno\nno\n"
     shown = host.run("script --quiet --command 'holdfast setup' /dev/null", answers, check=False).stdout
-    for text in ("node 1 of the cluster FILES", "third, arbiter", "nothing was done"):
+    for text in ("node 1 of the cluster FILES", "third, arbiter", "by HTTPS", "mail       root", "nothing was done"):
         assert text in shown, shown
     said("setup asks on a terminal")
 
@@ -182,6 +183,17 @@ def set_up_at_once(site, setup):
     joins = [set_up(host, lines[host.address]) for host in others]
     check_last_join(joins[-1])
     return output + "".join(joins)
+
+
+def set_up_with_console(site, setup):
+    """Every server has the same certificate, and only the last host prints a token."""
+    output = set_up_at_once(site, f"{setup} --console")
+    assert len(set(re.findall(r"fingerprint is\n  (\w+)", output))) == 1, output
+    assert len(re.findall(r"https://192\.0\.2\.1:9443/#token=\w+", output)) == 1, output
+    for host in (site.hosts[1], site.hosts[2]):
+        assert "0.0.0.0:9443" in host.run("ss -ltn").stdout
+    assert "#token=" not in set_up(site.hosts[1], "holdfast setup")
+    return output
 
 
 def check_linked_volume(site):
@@ -303,7 +315,7 @@ def main():
             return
         setup = manual(PAGE, SETUP_WITH_ARBITER if arguments.arbiter else SETUP)
         if arguments.package or arguments.arbiter:
-            print(set_up_at_once(site, setup))
+            print(set_up_with_console(site, setup))
         else:
             set_up_with_mistakes(site, setup)
         print(use_and_drill(site))

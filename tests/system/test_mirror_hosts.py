@@ -1,5 +1,6 @@
 """What the helper and `setup` make of a host's DRBD, disk and btrfs. Scripts stand in for DRBD."""
 
+import re
 import subprocess
 
 import pytest
@@ -51,14 +52,16 @@ def test_drbd_9_that_calls_itself_8_4_gets_the_commands_that_its_tools_speak(clu
     assert cluster.hosts.shell("cat /run/drbd/primary") == promoted
 
 
-def propose_setup(cluster) -> str:
+def propose_setup(cluster, *more: str) -> str:
     """Without `--yes`, the command only says what it would do."""
     cluster.hosts.shell(f"""rm /dev/drbd0; mkdir -p /run/systemd/system /var/lib/holdfast /etc/holdfast
         mkdir -p /etc/systemd/system; touch /etc/systemd/system/holdfast.service
         id holdfast || useradd --system holdfast; chown holdfast /var/lib/holdfast
         ip link add lan type veth peer name switch; ip address add 192.0.2.1/24 dev lan
-        ip link set lan up; ip link set switch up; blockdev --flushbufs {cluster.hosts.disk}""")
-    options = ["--alone", "--address", "192.0.2.1", "--disk", cluster.hosts.disk, "--file-system", "btrfs"]
+        ip link add cable type veth peer name far-end; ip address add 198.51.100.1/24 dev cable
+        for link in lan switch cable far-end; do ip link set $link up; done
+        blockdev --flushbufs {cluster.hosts.disk}""")
+    options = [*(more or ["--alone"]), "--address", "192.0.2.1", "--disk", cluster.hosts.disk, "--file-system", "btrfs"]
     command = [*cluster.hosts.service_prefix(1), cluster.programs[1], "setup", *options]
     done = subprocess.run(command, input="", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     assert done.returncode == 1, done.stdout
@@ -78,6 +81,37 @@ def test_setup_says_if_a_disk_without_a_signature_is_not_blank(cluster, has_data
     output = propose_setup(cluster)
     assert "FORMAT" in output
     assert ("NOT BLANK" in output) == has_data
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ("", "the mirror is IN CLEAR.* because this host's kernel has no WireGuard|WireGuard encrypts the mirror"),
+        ("--mirror-link 198.51.100.1,198.51.100.2", "its own link between 198.51.100.1 and 198.51.100.2"),
+        ("--mirror-link 198.51.100.1,192.0.2.2", "not over the link of 198.51.100.1"),
+    ],
+)
+def test_setup_says_how_the_mirror_is_protected(cluster, options, expected):
+    output = propose_setup(cluster, "--peer", "192.0.2.2", "--arbiter", "192.0.2.3", *options.split())
+    assert re.search(expected, output), output
+    assert "by HTTPS" not in output and "snapshots" not in output, "a script gets what it has not asked for"
+
+
+def test_doctor_names_a_volume_without_earlier_copies_and_a_mirror_in_clear(cluster):
+    def line(check: str) -> str:
+        report = subprocess.run(
+            [*cluster.hosts.service_prefix(1), cluster.programs[1], "doctor", "--config", cluster.config(1)],
+            capture_output=True,
+            text=True,
+        )
+        return re.search(rf"^.*volume 1: {check}.*$", report.stdout, re.MULTILINE)[0]
+
+    cluster.hosts.shell("ip address add 192.0.2.1/32 dev lo")
+    start_sole_server(cluster)
+    assert re.match("warn .*in clear on lo", line("mirror link"))
+    assert re.match("warn .*neither snapshots nor a backup", line("earlier copies"))
+    cluster.run(1, "snapshot", "schedule", "--every", "1d", "--keep", "2")
+    assert re.match("ok .*snapshots", line("earlier copies"))
 
 
 def test_the_helper_does_not_take_a_btrfs_that_has_shut_down_for_a_mount(cluster):

@@ -75,3 +75,16 @@ pub fn ask<T>(
         }
     }
 }
+
+/// Like [`ask`], for a question that has two answers. False without a terminal.
+///
+/// # Errors
+/// As for [`ask`].
+pub fn ask_yes_or_no(question: &str, proposal: bool) -> anyhow::Result<bool> {
+    let parse = |answer: &str| match answer.to_ascii_lowercase().as_str() {
+        "y" | YES => Ok(true),
+        "n" | "no" => Ok(false),
+        _ => Err(anyhow!("write yes or no")),
+    };
+    Ok(ask(question, Some(if proposal { YES } else { "no" }), parse)? == Some(true))
+}

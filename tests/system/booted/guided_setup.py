@@ -59,7 +59,7 @@ def setup_with_slips_and_interruptions(trial: Trial) -> None:
     check_refusals(trial, first, setup_command(site, trial.release))
 
     answers = [first.address, second.address, "", site.arbiter.address, "7", "1", "/dev/ubda", DISK]
-    answers += ["zfs", "xfs", "FILES", "y", "yes"]
+    answers += ["zfs", "xfs", "192.0.2.9", "", "FILES", "no", "", "y", "yes"]
     prepare_interruption(first, "drbdsetup", "primary")
     typed = "".join(f"{answer}\n" for answer in answers).encode()
     asked = first.attempt("script --quiet --command 'holdfast setup' /dev/null", typed).output
@@ -69,6 +69,7 @@ def setup_with_slips_and_interruptions(trial: Trial) -> None:
         "write 1, 2",
         "in use",
         "xfs or btrfs",
+        "IP addresses of this server",
         "in full",
         "Formatting",
     ):
@@ -113,7 +114,7 @@ def setup_with_wrong_address_and_firewalls(trial: Trial) -> None:
     site = trial.site
     first, second = site.servers
     prepare_storage(site, trial.release)
-    right = setup_command(site, trial.release)
+    right = f"{setup_command(site, trial.release)} --mirror-in-clear"
     first.run(right.replace(second.address, "192.0.2.22"))
     output = first.run(right)
     join = join_command(output, second)
@@ -142,7 +143,7 @@ def setup_on_files_of_other_users(trial: Trial) -> None:
     host.run(f"""mkfs.xfs -q {DISK}; mkdir -p {MOUNT_POINT}; mount {DISK} {MOUNT_POINT}; cd {MOUNT_POINT}
         mkdir -m 700 projects; echo private >projects/old; useradd --uid 1234 jane; chown -R jane: projects""")
     setup = f"holdfast setup --alone --no-fence --address {host.address} --name FILES"
-    asked = host.run(f"script --quiet --return --command '{setup}' /dev/null", b"yes\nyes\n")
+    asked = host.run(f"script --quiet --return --command '{setup}' /dev/null", b"yes\nno\nnone\nyes\n")
     trial.check("projects belong to other users" in asked, f"setup does not notice the files: {asked}")
     add_share(trial.site, trial.release, host)
     wait_until("the server serves", serves, 60)

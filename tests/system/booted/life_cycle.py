@@ -9,6 +9,7 @@ from .client import serves, start_writer
 from .commands import BackgroundCommand, interrupt_at_call
 from .host import Host
 from .installation import add_share, join_command, prepare_member, prepare_storage
+from .mirror_links import has_tunnel
 from .site import MOUNT_POINT, boot, on_each
 from .transitions import fail_over
 from .trial import Trial
@@ -33,6 +34,10 @@ def invite(trial: Trial, inviter: Host, command: str, new_hosts: list[Host], sec
     BackgroundCommand(inviter, command).await_success()
     for join in joins:
         join.await_success()
+    trial.check(has_tunnel(inviter) == inviter.succeeds("modprobe wireguard"), "the mirror does not use WireGuard")
+    for host in (host for host in new_hosts if host is not trial.arbiter):
+        identities = {it.run("sha256sum /etc/holdfast/certificates/console.pem") for it in (inviter, host)}
+        trial.check(len(identities) == 1, "the new server lacks the console's certificate")
     trial.site.await_health()
 
 
@@ -40,7 +45,7 @@ def single_server_gets_company(trial: Trial) -> None:
     site = trial.site
     first, second = site.servers
     prepare_storage(site, trial.release)
-    alone = command_of(trial, "--alone") + f" --address {first.address}"
+    alone = command_of(trial, "--alone") + f" --address {first.address} --console"
     interrupt_at_call(first, alone, "drbdsetup", "primary")
     first.run(alone)
     add_share(site, trial.release, first)
@@ -70,7 +75,10 @@ def expect_refusal_of_mirror(trial: Trial, owner: Host, old: Host, new: Host) ->
     # This fails if the old server stands alone, because it has been refused once already.
     old.attempt("drbdadm disconnect --force r0")
     old.run("drbdadm connect r0")
-    is_refused = poll(lambda: old.succeeds("drbdadm cstate r0 | grep StandAlone"), 30, 1)
+    if has_tunnel(owner):
+        is_refused = not poll(lambda: old.succeeds("drbdadm cstate r0 | grep -v WFConnection"), 10, 1)
+    else:
+        is_refused = poll(lambda: old.succeeds("drbdadm cstate r0 | grep StandAlone"), 30, 1)
     trial.check(is_refused, f"the old server's DRBD is not refused: {old.run('drbdadm cstate r0')}")
     network.unblock_ports()
     trial.site.await_health()

@@ -94,10 +94,12 @@ def set_switch(is_on: bool) -> None:
 
 
 def block_port(number: int, tcp_port: int) -> None:
-    """Lets the switch drop the host's packets from and to a TCP port, until `unblock_ports`."""
+    """Lets the switch drop the host's packets from and to a port, until `unblock_ports`."""
     timeline.info("port %d of host%d is blocked", tcp_port, number)
     ends = [(interface, end) for interface in ("iifname", "oifname") for end in ("sport", "dport")]
-    drop(f"{interface} {Network.LAN.port(number)} tcp {end} {tcp_port}" for interface, end in ends)
+    # The tunnel of a mirror has the same port in UDP.
+    for protocol in ("tcp", "udp"):
+        drop(f"{interface} {Network.LAN.port(number)} {protocol} {end} {tcp_port}" for interface, end in ends)
 
 
 def block_service(tcp_port: int) -> None:

@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use holdfast_admin::pb;
+use holdfast_device::DeviceKind;
 use holdfast_doctor::DoctorFinding;
 use holdfast_host::config::NodeConfig;
 use holdfast_maintenance::mount_helper::{self, moving_volumes};
 use holdfast_mounter::{FenceTest, HelperDevice, MovingVolume, Risk};
 use holdfast_vfs::local::VolumeIdFile;
+
+use super::protection;
 
 /// The configuration without the moving volumes that this host has not mounted now.
 pub(super) fn with_mounted_volumes(config: &NodeConfig) -> NodeConfig {
@@ -26,6 +29,9 @@ pub(super) async fn examine(config: &NodeConfig) -> Vec<DoctorFinding> {
         if problems.is_empty() {
             findings.extend([device, test_fence(&volume).await]);
             findings.extend(find_risks(&volume).await);
+            if let DeviceKind::Drbd { resource } = &volume.device.kind {
+                findings.extend(protection::examine_mirror_link(config, volume.id, resource));
+            }
         } else {
             findings.push(device.fail(
                 problems.join(" "),

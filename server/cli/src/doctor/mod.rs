@@ -5,6 +5,7 @@ mod devices;
 mod fences;
 mod permissions;
 mod progress;
+mod protection;
 mod quorum;
 
 use std::process::ExitCode;
@@ -41,6 +42,8 @@ pub const LONG_ABOUT: &str = "Test clocks, disks, the network, and whether nodes
     together with this one: what one node creates, writes, renames, removes or locks, the other must see at once. The \
     test uses a hidden directory of the volume (.holdfast-doctor), which is empty afterwards. Clients can go on working. \
     The test takes as long as the storage needs; every 5 s, its progress goes to standard error.\n\n\
+    It warns of a volume that has neither a schedule of snapshots nor a backup, and of a mirror that crosses the clients' \
+    network in clear.\n\n\
     Run this on every host, because each has its own disks and clock. Run by root, the tests of the host have the \
     permissions of the node's user.";
 
@@ -206,7 +209,12 @@ async fn examine_through_node(
     let status = client.status().await?;
     findings.extend(health::examine_voters(&status, HostClock.wall()));
     findings.extend(status.moving_volumes.iter().map(devices::evaluate_ownership));
-    // Without a quorum there is no answer, which the other findings explain.
+    // Without a quorum these requests have no answer, which the other findings explain.
+    if let Ok(list) = client.list_snapshots().await {
+        let evaluate =
+            |volume: &_| protection::evaluate_copies(config, *volume, &list.schedules, &status);
+        findings.extend(config.volumes.keys().map(evaluate));
+    }
     if let Ok(domain) = client.domain_status().await
         && !domain.realm.is_empty()
     {

@@ -251,13 +251,13 @@ fn ca_params(cluster_id: Guid) -> CertificateParams {
     params
 }
 
-fn common_name(name: String) -> DistinguishedName {
+pub(super) fn common_name(name: String) -> DistinguishedName {
     let mut distinguished = DistinguishedName::new();
     distinguished.push(DnType::CommonName, name);
     distinguished
 }
 
-fn set_validity(params: &mut CertificateParams, days: u32, clock: &dyn Clock) {
+pub(super) fn set_validity(params: &mut CertificateParams, days: u32, clock: &dyn Clock) {
     let now = clock.wall();
     let at = |time: Duration| {
         let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);

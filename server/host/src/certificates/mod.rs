@@ -14,6 +14,7 @@
 //! No key is ever logged, and each key is only in a file of mode 0600.
 
 mod ca;
+mod console;
 mod directory;
 mod info;
 mod parcels;
@@ -29,6 +30,7 @@ use holdfast_cluster::raft::CredentialsError;
 use crate::data_directory::create_private_directory;
 
 pub use ca::{CA_VALIDITY_DAYS, CaFileDefect, CertificateAuthority, NODE_VALIDITY_DAYS};
+pub use console::{fingerprint, generate_console_identity};
 pub use directory::{CertificateDirectory, read_private, read_public};
 pub use info::{
     CertificateInfo, InvalidCertificate, format_date, parse_der_certificate, parse_pem_certificates,

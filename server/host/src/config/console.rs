@@ -46,7 +46,7 @@ impl ConsoleSettings {
             .then_some(OptionalSection::Valid(ConsoleSettings { listen: listen?, tls }))
     }
 
-    pub(super) fn to_toml(&self) -> String {
+    pub fn to_toml(&self) -> String {
         let path = |path: &Path| quoted(&path.to_string_lossy());
         let tls = self
             .tls

@@ -10,7 +10,7 @@ use holdfast_cluster::peer_address::{DnsName, PeerHost};
 use holdfast_host::addresses::InterfaceSource;
 use holdfast_host::addresses::linux::HostInterfaces;
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
-use holdfast_host::config::{NODES_MAX, parse_mail_address};
+use holdfast_host::config::NODES_MAX;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::own_address::{
     DISTANT_ADDRESS, is_address_of_this_host, source_address_towards,
@@ -22,7 +22,10 @@ use holdfast_terminal::confirmation::ask;
 use holdfast_terminal::node_account::NodeAccount;
 use serde::{Deserialize, Serialize};
 
+use super::extras::ExtraOptions;
 use super::fence_choice::{FenceChoice, FenceOptions};
+use super::mirror_link::LinkOptions;
+use super::mirror_plan::FileSystem;
 use super::plan::{ClusterPlan, DATA_DIRECTORY, PlannedHost, host_name};
 use super::root_service;
 use super::storage::StorageKind;
@@ -55,10 +58,12 @@ pub struct SetupChoices {
     #[command(flatten)]
     #[serde(flatten)]
     storage: StorageOptions,
-    /// Send notifications of problems to this mail address, through each host's sendmail
-    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = parse_mail_address)]
-    #[serde(default)]
-    mail: Vec<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    link: LinkOptions,
+    #[command(flatten)]
+    #[serde(flatten)]
+    extras: ExtraOptions,
     /// Name of the cluster for clients, such as FILES or files.example.org. It cannot be changed [default: HOLDFAST]
     #[arg(long, value_parser = parse_cluster_name)]
     name: Option<String>,
@@ -77,36 +82,45 @@ impl SetupChoices {
         self.authority.as_deref().unwrap_or(DEFAULT_AUTHORITY).into()
     }
 
-    /// Plans a new cluster. What is missing is found out, or asked for.
-    pub fn complete(&self) -> anyhow::Result<ClusterPlan> {
+    /// Plans a new cluster. What is missing is found out, or asked for. Without `may_offer`, only what is needed is asked for.
+    pub fn complete(&self, may_offer: bool) -> anyhow::Result<ClusterPlan> {
         let other_hosts = self.other_hosts()?;
         let first_host = self.first_host(&other_hosts)?;
         let hosts = [&first_host].into_iter().chain(&other_hosts);
         let storage_hosts: Vec<PeerHost> =
             hosts.filter(|host| !host.is_arbiter).map(|host| host.address.clone()).collect();
         let has_two_servers = storage_hosts.len() == 2;
-        let (volume, fence, mirror) = match self.storage.choose(&self.fence)? {
+        let mut has_snapshots = None;
+        let (volume, fence, mut mirror) = match self.storage.choose(&self.fence)? {
             StorageChoice::NewMirror(plan) => {
+                has_snapshots = Some(plan.file_system == FileSystem::Btrfs);
                 let resource = FenceChoice::Drbd(RESOURCE_NAME.to_owned());
                 (self.storage.mount_point(), resource, Some(plan))
             }
             StorageChoice::Device(device) => (self.storage.mount_point(), device, None),
             StorageChoice::Mounted(volume) => {
                 let storage = StorageKind::at(Path::new(&volume))?;
+                has_snapshots = Some(storage.has_snapshots());
                 (volume, self.fence.choose(&storage, storage_hosts)?, None)
             }
         };
         if matches!(fence, FenceChoice::Drbd(_)) && !has_two_servers && !other_hosts.is_empty() {
             bail!("DRBD has two copies: name one --peer, and an --arbiter");
         }
+        match mirror.as_mut().filter(|_| has_two_servers) {
+            Some(mirror) => mirror.link = self.link.choose(may_offer)?,
+            None => self.link.ensure_unused()?,
+        }
         let account = NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY));
         let runs_as_root = self.as_root
             || !fence.is_device() && root_service::offer(Path::new(&volume), &account)?;
         let owner_ids =
             (fence.is_device() && !runs_as_root).then(|| (account.user_id(), account.group_id()));
+        let name = self.name()?;
+        let extras = self.extras.complete(has_snapshots, may_offer)?;
         Ok(ClusterPlan {
             id: new_cluster_id(&HostRandom).0,
-            name: self.name()?,
+            name,
             first_host,
             other_hosts,
             volume,
@@ -114,8 +128,10 @@ impl SetupChoices {
             owner_ids,
             interface: self.interface.clone(),
             mirror,
-            mail: self.mail.clone(),
+            mail: extras.mail,
             runs_as_root,
+            has_console: extras.console,
+            has_snapshots: extras.snapshots,
         })
     }
 

@@ -13,6 +13,9 @@ use holdfast_admin::pb::drill_step_reply::Outcome;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
+use holdfast_maintenance::tunnel;
+use holdfast_mounter::drbd::creation::RESOURCE;
+use holdfast_mounter::drbd::is_tunnel_address;
 use holdfast_system::input::printable;
 use holdfast_terminal::CommandResult;
 use rustix::io::Errno;
@@ -47,13 +50,20 @@ pub async fn check_before_installation(record: &SetupRecord) -> CommandResult {
             first.address
         );
     }
-    if record.serves_clients()
-        && record.plan.mirror.is_some()
-        && let Some(problem) = outgoing(first, MIRROR_PORT).await?
-    {
-        bail!("{problem}. Then run `holdfast join` again, without the token");
-    }
     Ok(())
+}
+
+/// Tests the mirror's port of the inviting server, at its address on the mirror's link.
+pub async fn check_mirror(inviter: &PlannedHost, address: SocketAddr) -> CommandResult {
+    let Some(problem) = outgoing(inviter, address).await else { return Ok(()) };
+    let place = match address.ip() {
+        ip if is_tunnel_address(ip) => format!(", for the interface {}", tunnel::INTERFACE),
+        ip if ip != inviter.resolve()?.ip() => {
+            ", and check the cable of the mirror's link".to_owned()
+        }
+        _ => String::new(),
+    };
+    bail!("{problem}{place}. Then run `holdfast join` again, without the token")
 }
 
 /// The firewalls that block the mirror or clients, once this host's node has a quorum.
@@ -68,12 +78,16 @@ pub async fn find_firewalls(
         node.is_some_and(|node| node.contact_state() == Some(pb::contact::State::Reached))
     };
     let own = record.plan.listen_address(record.host()?)?.ip();
+    // Other nodes test only the address of this host's node. `holdfast join` has tested any other link.
+    let mirrors_at_own = record.plan.mirror.is_some()
+        && record.serves_clients()
+        && RESOURCE.peer_addresses()?.is_some_and(|ends| ends.contains(&own));
     let mut problems = Vec::new();
     for host in record.plan.hosts().filter(is_reached) {
         if !host.is_arbiter {
-            problems.extend(outgoing(host, SMB_PORT).await?);
+            problems.extend(outgoing(host, SocketAddr::new(host.resolve()?.ip(), SMB_PORT)).await);
         }
-        let has_mirror = record.plan.mirror.is_some() && !host.is_arbiter;
+        let has_mirror = mirrors_at_own && !host.is_arbiter;
         let ports = [SMB_PORT].into_iter().chain(has_mirror.then_some(MIRROR_PORT));
         for port in ports.filter(|_| record.serves_clients()) {
             problems.extend(incoming(&mut client, host, SocketAddr::new(own, port)).await?);
@@ -82,17 +96,17 @@ pub async fn find_firewalls(
     Ok(problems)
 }
 
-async fn outgoing(host: &PlannedHost, port: u16) -> anyhow::Result<Option<String>> {
-    let address = SocketAddr::new(host.resolve()?.ip(), port);
+async fn outgoing(host: &PlannedHost, address: SocketAddr) -> Option<String> {
     let cause = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => error.to_string(),
-        Ok(_) => return Ok(None),
+        Ok(_) => return None,
         Err(_) => "no answer".to_owned(),
     };
-    Ok(Some(format!(
-        "this host cannot connect to {address} ({cause}). Open TCP port {port} in the firewall of {}",
+    Some(format!(
+        "this host cannot connect to {address} ({cause}). Open TCP port {} in the firewall of {}",
+        address.port(),
         host.address
-    )))
+    ))
 }
 
 async fn incoming(

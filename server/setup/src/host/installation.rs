@@ -30,12 +30,13 @@ use holdfast_vfs::local::VolumeIdFile;
 use holdfast_vfs::name_rules::STAGING_DIRECTORY;
 use rustix::net::netdevice;
 
+use super::extras::SCHEDULE_DESCRIPTION;
 use super::mirror::MirrorHalf;
 use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY, HostFacts, VOLUME, host_name};
 use super::record::{NodeOrigin, SetupLock, SetupRecord};
-use super::root_service;
 use super::service::{MOUNT_ORDER_FILE, needs_mount_order};
 use super::storage::StorageKind;
+use super::{console, root_service};
 
 /// The example that the package copies to [`DEFAULT_CONFIG_FILE`].
 const EXAMPLE_CONFIG_FILE: &str = "/usr/share/holdfast/holdfast.toml";
@@ -91,8 +92,8 @@ fn ensure_configuration_is_replaceable(own_text: Option<&str>) -> CommandResult 
 }
 
 /// The steps for one host, whose checks have passed.
-pub struct Installation<'r> {
-    record: &'r SetupRecord,
+pub struct Installation<'m> {
+    record: SetupRecord,
     config_text: String,
     config: NodeConfig,
     account: NodeAccount,
@@ -100,15 +101,15 @@ pub struct Installation<'r> {
     storage: Option<StorageKind>,
     /// The node's user cannot write to the root of the volume yet.
     needs_volume_owner: bool,
-    mirror: Option<MirrorHalf>,
+    mirror: Option<&'m MirrorHalf>,
 }
 
-impl Installation<'_> {
+impl<'m> Installation<'m> {
     /// Checks the host. Changes nothing, except that it creates the mount point of a moving volume.
     pub fn prepare(
         record: &SetupRecord,
-        mirror: Option<MirrorHalf>,
-    ) -> anyhow::Result<Installation<'_>> {
+        mirror: Option<&'m MirrorHalf>,
+    ) -> anyhow::Result<Installation<'m>> {
         let plan = &record.plan;
         let host = record.host()?;
         let config_text = planned_configuration(record)?;
@@ -124,7 +125,7 @@ impl Installation<'_> {
         let needs_volume_owner = storage.is_some()
             && account.run(|| Ok(is_denied(plan.volume_path(), FULL_DIRECTORY_ACCESS)))?;
         let installation = Installation {
-            record,
+            record: record.clone(),
             config_text,
             config,
             account,
@@ -132,7 +133,7 @@ impl Installation<'_> {
             needs_volume_owner,
             mirror,
         };
-        installation.check_client_port()?;
+        installation.check_ports()?;
         installation.check_volume()?;
         installation.check_authority()?;
         let checked = installation.account.run(|| check_fence(&installation.config));
@@ -193,9 +194,21 @@ impl Installation<'_> {
         if self.mirror.is_some() { Ok(()) } else { check_devices(&self.config) }
     }
 
-    fn check_client_port(&self) -> CommandResult {
+    fn check_ports(&self) -> CommandResult {
+        let is_taken = |address| {
+            TcpListener::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+        };
+        if let Some(console) =
+            self.config.console.as_ref().filter(|console| is_taken(console.listen))
+        {
+            bail!(
+                "another program listens on the console's port {0}, which `ss -ltnp sport = {0}` names. Stop it, and run \
+                 this command again",
+                console.listen.port()
+            );
+        }
         for address in &self.config.smb_listen {
-            if TcpListener::bind(address).is_err_and(|it| it.kind() == io::ErrorKind::AddrInUse) {
+            if is_taken(*address) {
                 bail!(
                     "another program listens on port {0}, which `ss -ltnp sport = {0}` names. Stop it, such as with \
                      `systemctl disable --now smbd`, and run this command again",
@@ -206,9 +219,9 @@ impl Installation<'_> {
         Ok(())
     }
 
-    /// What will not work as the administrator may expect.
+    /// The protection of a mirror, and what will not work as the administrator may expect.
     fn warnings(&self) -> String {
-        let mut text = String::new();
+        let mut text = self.mirror.map(MirrorHalf::describe_link).unwrap_or_default();
         let shared_volume = self.storage.as_ref().map(|_| self.record.plan.volume_path());
         if let Some(problem) =
             shared_volume.and_then(|it| root_service::describe_foreign_files(it, &self.account))
@@ -284,8 +297,15 @@ impl Installation<'_> {
         if !plan.mail.is_empty() {
             text += &format!("  mail       {}\n", plan.mail.join(", "));
         }
+        if self.config.console.is_some() {
+            text +=
+                &format!("  console    by HTTPS, on TCP port {} of every address\n", console::PORT);
+        }
+        if plan.has_snapshots {
+            text += &format!("  snapshots  of {SCHEDULE_DESCRIPTION}\n");
+        }
         text += "\nHoldfast will:\n";
-        text.extend(self.mirror.as_ref().map(MirrorHalf::describe));
+        text.extend(self.mirror.map(MirrorHalf::describe));
         if self.needs_volume_owner {
             let volume = printable(&plan.volume);
             text +=
@@ -316,7 +336,7 @@ impl Installation<'_> {
         if self.runs_as_root() {
             root_service::install()?;
         }
-        if let Some(mirror) = &self.mirror {
+        if let Some(mirror) = self.mirror {
             mirror.create(self.record.plan.volume_path(), &self.account)?;
             check_devices(&self.config)?;
         }
@@ -330,6 +350,7 @@ impl Installation<'_> {
             .and_then(|()| chown(file, None, Some(self.account.group_id())))
             .map_err(|error| with_path(file, &error))?;
         self.install_certificate()?;
+        self.install_console_identity()?;
         let plan = &self.record.plan;
         let directory = DataDirectory::at(DATA_DIRECTORY);
         directory.discard_unused()?;
@@ -366,6 +387,20 @@ impl Installation<'_> {
             return Err(foreign_volume_error(&plan.volume, owner));
         }
         Ok(())
+    }
+
+    fn install_console_identity(&self) -> CommandResult {
+        let plan = &self.record.plan;
+        match &self.record.console_identity {
+            Some(identity) => console::install_identity(identity),
+            None if self.config.console.is_some() => {
+                let servers = plan.hosts().filter(|host| !host.is_arbiter);
+                let names =
+                    servers.map(|host| host.address.to_string()).chain([plan.name.to_lowercase()]);
+                console::create_identity(&plan.name, names.collect())
+            }
+            None => Ok(()),
+        }
     }
 
     fn install_certificate(&self) -> CommandResult {

@@ -10,8 +10,12 @@ use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::own_address::{self, is_address_of_this_host};
 use holdfast_host::random::HostRandom;
+use holdfast_maintenance::tunnel::{self, TunnelOffer};
 use serde::{Deserialize, Serialize};
 
+use super::console;
+use super::mirror::mirror_ends;
+use super::mirror_link::MirrorLink;
 use super::plan::{ClusterPlan, PEER_PORT, PlannedHost};
 use super::record::{NodeOrigin, SetupRecord};
 
@@ -27,6 +31,11 @@ struct Invitation {
     node: u64,
     /// The bytes of a certificate parcel.
     certificate: Vec<u8>,
+    /// For a server: the key and the certificate of the console, in PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    console_identity: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tunnel_offer: Option<TunnelOffer>,
     /// The cluster runs already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_late: bool,
@@ -49,17 +58,22 @@ pub async fn accept(token: &JoinToken) -> anyhow::Result<SetupRecord> {
         token.address.ip()
     );
     let parcel = token::redeem(token, &renewal).await?;
-    let Invitation { plan, node, certificate, is_late } = serde_json::from_slice(&parcel).map_err(|_| {
+    let invitation = serde_json::from_slice(&parcel).map_err(|_| {
         anyhow!(
             "the first host has another version of Holdfast. Install the same one here. {renewal}"
         )
     })?;
+    let Invitation { plan, node, certificate, console_identity, tunnel_offer, is_late } =
+        invitation;
     let origin = NodeOrigin::Token(token.parcel_id());
     Ok(SetupRecord {
         plan,
         node,
         origin,
         certificate: Some(certificate),
+        console_identity,
+        tunnel_offer,
+        is_paired: false,
         disk: None,
         joins_later: is_late,
         is_installed: false,
@@ -134,7 +148,15 @@ pub fn issue_tokens(
     for host in hosts {
         let certificate = authority.issue_parcel(host.id(), NODE_VALIDITY_DAYS, &HostClock)?;
         let certificate = certificate.to_bytes().to_vec();
-        let invitation = Invitation { plan: plan.clone(), node: host.node, certificate, is_late };
+        let has_console = plan.has_console && !host.is_arbiter;
+        let invitation = Invitation {
+            plan: plan.clone(),
+            node: host.node,
+            certificate,
+            console_identity: has_console.then(console::read_identity).transpose()?,
+            tunnel_offer: offer_tunnel(plan, host, is_late)?,
+            is_late,
+        };
         let mut token = JoinToken::new(own_address, &HostRandom);
         token.invited_host = Some(host.resolve()?.ip());
         token::store_parcel(
@@ -156,4 +178,19 @@ pub fn issue_tokens(
         );
     }
     Ok(text)
+}
+
+/// In a running cluster, `holdfast invite` decides when the new server becomes the mirror's peer.
+fn offer_tunnel(
+    plan: &ClusterPlan,
+    host: &PlannedHost,
+    is_late: bool,
+) -> anyhow::Result<Option<TunnelOffer>> {
+    if host.is_arbiter
+        || plan.mirror.as_ref().is_none_or(|mirror| mirror.link != MirrorLink::Tunnel)
+    {
+        return Ok(None);
+    }
+    let ends = mirror_ends(plan, plan.first_host.node)?;
+    tunnel::offer_to(host.node, host.resolve()?, ends, !is_late).map(Some)
 }

@@ -16,7 +16,10 @@ use holdfast_cli::volume;
 use holdfast_cluster::peer_address::PeerHost;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_mounter::drbd::MirrorEnds;
+use holdfast_host::own_address::{self, is_address_of_this_host};
+use holdfast_maintenance::tunnel;
+use holdfast_mounter::drbd::creation::RESOURCE;
+use holdfast_mounter::drbd::{MirrorEnds, is_tunnel_address};
 use holdfast_terminal::argument_values::parse_node_id;
 use holdfast_terminal::confirmation::confirm;
 use holdfast_terminal::node_selector::{DEFAULT_CONFIG_FILE, print_success};
@@ -27,14 +30,17 @@ use tokio::time::sleep;
 use super::choices::{DEFAULT_AUTHORITY, parse_other_host};
 use super::fence_choice::FenceChoice;
 use super::mirror::mirror_ends;
+use super::mirror_link::{LinkAddresses, LinkOptions, MirrorLink};
 use super::plan::{ClusterPlan, PlannedHost, VOLUME};
 use super::record::{SetupLock, SetupRecord};
-use super::{installation, invitation, service};
+use super::{console, installation, invitation, service};
 
 pub const INVITE_HELP: &str = "Add hosts to the running cluster that `holdfast setup` has created, or replace one.\n\n\
     Run this as root on a server that stays, with the cluster's CA in --authority. It prints a `holdfast join` command for each \
     new host, and waits until you have run it there. It then makes the host a member, takes the replaced node out, connects \
     the mirror, and waits until the new server's copy is current. Clients go on working.\n\n\
+    A mirror that gets its first peer is encrypted as by `holdfast setup`. For a server that replaces another, the mirror keeps \
+    its kind of link. A new server also gets the console that `holdfast setup` has switched on.\n\n\
     A new host may have the address of the one that it replaces, if that is off. If the command is interrupted, run it again.";
 
 pub const INVITE_EXAMPLES: &str = "Give a single server a second one and an arbiter:\n  \
@@ -60,6 +66,8 @@ pub struct InviteArguments {
     /// Number of the node that the new host replaces, for good
     #[arg(long, value_name = "NODE", value_parser = parse_node_id)]
     replace: Option<u64>,
+    #[command(flatten)]
+    link: LinkOptions,
     /// Directory of the cluster's CA
     #[arg(long, value_name = "DIR", default_value = DEFAULT_AUTHORITY)]
     authority: PathBuf,
@@ -136,6 +144,8 @@ impl HostChange {
             first_host: first_host.context("this node is no member")?,
             other_hosts: hosts,
             mail: config.maintenance.mail.clone(),
+            has_console: config.console == Some(console::settings(&record.host()?.address)),
+            has_snapshots: false,
             ..record.plan.clone()
         };
         let mut mirror = None;
@@ -144,12 +154,22 @@ impl HostChange {
         {
             check_mirror(&plan, status)?;
             let new_node = (server.node >= status.next_node_id).then_some(server.node);
-            plan.mirror =
-                plan.mirror.as_ref().map(|it| it.for_later_server(new_node)).transpose()?;
-            mirror = plan.mirror.as_ref().map(|_| mirror_ends(&plan, status.node)).transpose()?;
-            mirror.as_ref().map(MirrorEnds::check_file).transpose()?;
+            if let Some(present) = &plan.mirror {
+                plan.mirror =
+                    Some(present.for_later_server(new_node, choose_link(arguments, config)?)?);
+                mirror = Some(mirror_ends(&plan, status.node)?);
+            }
+        }
+        match &mirror {
+            Some(ends) => ends.check_file()?,
+            None => arguments.link.ensure_unused()?,
         }
         Ok(HostChange { plan, new_hosts, replaced: arguments.replace, mirror })
+    }
+
+    /// The link of the mirror, if a new server gets a copy.
+    fn link(&self) -> Option<MirrorLink> {
+        self.mirror.as_ref().and(self.plan.mirror.as_ref()).map(|mirror| mirror.link)
     }
 
     fn describe(&self, status: &pb::StatusReply) -> String {
@@ -162,6 +182,7 @@ impl HostChange {
         if let Some(old) = status.nodes.iter().find(|node| Some(node.id) == self.replaced) {
             text += &format!("Node {} at {} is removed for good.\n", old.id, old.peer_address);
         }
+        text.extend(self.link().map(|link| link.describe() + "\n"));
         if self.plan.hosts().count() == 2 {
             text += "warning: two hosts stop when either is lost. Add a third one, such as an --arbiter.\n";
         }
@@ -174,7 +195,7 @@ impl HostChange {
     async fn wait_for_hosts(&self, authority: &Path, config: &NodeConfig) -> CommandResult {
         let mut absent = Vec::new();
         for host in &self.new_hosts {
-            absent.extend((!runs_node(host).await).then(|| host.clone()));
+            absent.extend((!self.has_joined(host).await?).then(|| host.clone()));
         }
         if absent.is_empty() {
             return Ok(());
@@ -185,17 +206,23 @@ impl HostChange {
         while let Some(first) = absent.first() {
             progress.pause(&format!("waiting for `holdfast join` on {}", first.address)).await;
             for host in std::mem::take(&mut absent) {
-                absent.extend((!runs_node(&host).await).then_some(host));
+                absent.extend((!self.has_joined(&host).await?).then_some(host));
             }
         }
         Ok(())
+    }
+
+    /// `holdfast join` also listens at the node's port while it waits for the pairing of a tunnel.
+    async fn has_joined(&self, host: &PlannedHost) -> anyhow::Result<bool> {
+        let is_paired = self.link() != Some(MirrorLink::Tunnel) || tunnel::has_answer(host.node)?;
+        Ok(runs_node(host).await && is_paired)
     }
 
     async fn carry_out(&self, client: &mut AdminClient) -> CommandResult {
         if let Some(old) = self.replaced {
             self.drain(client, old).await?;
         }
-        self.mirror.as_ref().map(MirrorEnds::apply).transpose()?;
+        self.connect_mirror()?;
         for host in &self.new_hosts {
             let address = host.peer_address();
             let changes = match self.replaced {
@@ -215,6 +242,24 @@ impl HostChange {
             self.new_hosts.iter().filter(|host| !host.is_arbiter && self.plan.fence.is_device())
         {
             volume::wait_for_standby(client, VOLUME.0, server.node).await?;
+        }
+        Ok(())
+    }
+
+    fn connect_mirror(&self) -> CommandResult {
+        let server = self.new_hosts.iter().find(|host| !host.is_arbiter);
+        let Some((ends, server)) = self.mirror.as_ref().zip(server) else { return Ok(()) };
+        if self.link() != Some(MirrorLink::Tunnel) {
+            ends.apply()?;
+            return tunnel::remove();
+        }
+        tunnel::activate(server.node)?;
+        if !RESOURCE.peer_addresses()?.into_iter().flatten().any(is_tunnel_address) {
+            println!(
+                "{} has declined the tunnel.\n{}",
+                server.address,
+                MirrorLink::Clear.describe()
+            );
         }
         Ok(())
     }
@@ -326,6 +371,19 @@ fn check_mirror(plan: &ClusterPlan, status: &pb::StatusReply) -> CommandResult {
         }
         None => Ok(()),
     }
+}
+
+fn choose_link(arguments: &InviteArguments, config: &NodeConfig) -> anyhow::Result<MirrorLink> {
+    let Some(addresses) = RESOURCE.peer_addresses()? else {
+        return arguments.link.choose(!arguments.yes);
+    };
+    let [mut first, mut other] = addresses[..] else {
+        bail!("{} does not have two addresses: see docs/drbd.md", RESOURCE.file().display());
+    };
+    if is_address_of_this_host(other) {
+        std::mem::swap(&mut first, &mut other);
+    }
+    arguments.link.keep(LinkAddresses { first, other }, own_address::of_node(config, None)?.ip())
 }
 
 async fn runs_node(host: &PlannedHost) -> bool {

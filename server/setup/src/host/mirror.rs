@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
+use clap::Args;
 use holdfast_admin::drill::MIRROR_PORT;
+use holdfast_maintenance::tunnel;
 use holdfast_mounter::drbd::creation::{self, DEVICE, NewCopy, RESOURCE};
 use holdfast_mounter::drbd::{MirrorEnds, SIGNATURE_KIND};
 use holdfast_system::program::{Program, locate};
@@ -12,13 +14,25 @@ use holdfast_system::size::format_bytes;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::node_account::NodeAccount;
 
+use super::mirror_link::{LinkAddresses, MirrorLink, check_own_link};
 use super::mirror_plan::{MirrorPlan, ask_for_disk};
 use super::plan::{ClusterPlan, host_name};
-use super::record::SetupRecord;
+use super::record::{SetupLock, SetupRecord};
 use crate::empty_disk::{Disk, Signature};
+
+#[derive(Args, Default)]
+pub struct DiskOptions {
+    /// The empty disk that becomes this server's copy, if `holdfast setup` had --disk. It is formatted
+    #[arg(long, value_name = "DEVICE")]
+    disk: Option<String>,
+    /// Do not encrypt a new mirror with WireGuard, although both servers have it
+    #[arg(long)]
+    mirror_in_clear: bool,
+}
 
 /// This host's half of a new mirror, whose checks have passed.
 pub struct MirrorHalf {
+    /// With the link that this host will use.
     plan: MirrorPlan,
     disk: Disk,
     /// The name of the disk in the resource and in the record.
@@ -36,9 +50,10 @@ pub struct MirrorHalf {
 }
 
 impl MirrorHalf {
-    /// None unless this host is to format a disk. Changes nothing, except that it loads DRBD's module.
-    pub fn prepare(record: &SetupRecord, named: Option<String>) -> anyhow::Result<Option<Self>> {
-        let Some(plan) = record.plan.mirror.clone().filter(|_| record.serves_clients()) else {
+    /// None unless this host is to format a disk. Changes nothing, except that it loads the kernel's modules.
+    pub fn prepare(record: &SetupRecord, options: DiskOptions) -> anyhow::Result<Option<Self>> {
+        let DiskOptions { disk: named, mirror_in_clear } = options;
+        let Some(mut plan) = record.plan.mirror.clone().filter(|_| record.serves_clients()) else {
             if named.is_some() {
                 bail!("this host needs no disk for this cluster: leave --disk out");
             }
@@ -53,9 +68,10 @@ impl MirrorHalf {
         };
         let disk = Disk::at(&path)?;
         let stable_path = disk.stable_path();
+        plan.link = link_of_host(record, plan.link, mirror_in_clear)?;
         let mut half = MirrorHalf {
             content_warning: None,
-            ends: mirror_ends(&record.plan, record.node)?,
+            ends: ends_of_host(record, plan.link)?,
             is_resumed: record.disk.as_ref() == Some(&stable_path),
             uuid: record.plan.cluster_id().to_string(),
             plan,
@@ -103,12 +119,53 @@ impl MirrorHalf {
         let warning = self.content_warning.as_ref().map(|warning| format!(". {warning}"));
         format!(
             "  - FORMAT {} as one copy of a mirror with {}{}\n  \
-             - write {}; the two servers need TCP port {MIRROR_PORT} for it\n",
+             - write {}\n",
             self.disk,
             self.plan.file_system.name(),
             warning.unwrap_or_default(),
             RESOURCE.file().display()
         )
+    }
+
+    /// Says how the mirror's traffic is protected. Empty for a server that is alone.
+    pub fn describe_link(&self) -> String {
+        let condition = match self.is_first && self.plan.link == MirrorLink::Tunnel {
+            true => {
+                " If the other server lacks WireGuard, its `holdfast join` says that the mirror is in clear."
+            }
+            false => "",
+        };
+        self.ends
+            .peer
+            .map(|_| format!("\n{}{condition}\n", self.plan.link.describe()))
+            .unwrap_or_default()
+    }
+
+    /// Where this host's DRBD will connect to the inviting server. None on the first host.
+    pub fn inviter_address(&self) -> Option<SocketAddr> {
+        self.ends.peer.filter(|_| !self.is_first)
+    }
+
+    /// Sets the link up, and agrees on it with the inviting server. The disk is not touched.
+    pub fn connect(&self, record: &mut SetupRecord, lock: &SetupLock) -> CommandResult {
+        let uses_tunnel = self.plan.link == MirrorLink::Tunnel;
+        if !uses_tunnel {
+            tunnel::remove()?;
+        } else if self.is_first {
+            return tunnel::create();
+        }
+        if let Some(offer) = record.tunnel_offer.as_ref().filter(|_| !record.is_paired) {
+            println!("Agreeing on the mirror's link with {}", record.plan.first_host.address);
+            let own = record.plan.listen_address(record.host()?)?;
+            tunnel::accept_offer(offer, own, uses_tunnel).map_err(|error| {
+                anyhow!("{error:#}. The disk is unchanged. Then run `holdfast join` again, without the token")
+            })?;
+            record.plan.mirror = Some(self.plan.clone());
+            record.is_paired = true;
+            record.save(lock)?;
+        }
+        // The host may have been restarted since an interrupted run.
+        tunnel::bring_up()
     }
 
     /// The record must name the disk, and no node may have run: a repetition formats the disk anew.
@@ -158,7 +215,42 @@ fn wait_for_udev() -> CommandResult {
     Ok(())
 }
 
-/// The two ends of the mirror, as the server on which this process runs sees them.
+/// The planned link, unless this host declines the tunnel that it is offered.
+fn link_of_host(
+    record: &SetupRecord,
+    planned: MirrorLink,
+    wants_clear: bool,
+) -> anyhow::Result<MirrorLink> {
+    let Some(offer) = record.tunnel_offer.as_ref().filter(|_| !record.is_paired) else {
+        if wants_clear && !planned.is_clear() {
+            bail!("the mirror's link is decided already: leave --mirror-in-clear out");
+        }
+        return Ok(planned);
+    };
+    match tunnel::check_host() {
+        Ok(()) if !wants_clear => Ok(MirrorLink::Tunnel),
+        _ if offer.allows_clear => Ok(MirrorLink::Clear),
+        Ok(()) => bail!("the mirror is encrypted, and stays so: leave --mirror-in-clear out"),
+        Err(cause) => bail!(
+            "the mirror is encrypted, but {cause}. Install that, and run `holdfast join` again, without the token"
+        ),
+    }
+}
+
+fn ends_of_host(record: &SetupRecord, link: MirrorLink) -> anyhow::Result<MirrorEnds> {
+    let ends = mirror_ends(&record.plan, record.node)?;
+    match (link, ends.peer) {
+        (MirrorLink::Tunnel, _) => {
+            let offer = record.tunnel_offer.as_ref();
+            let (own, peer) = offer.map_or_else(tunnel::first_addresses, |offer| offer.addresses());
+            Ok(ends.between(own.into(), peer.into()))
+        }
+        (MirrorLink::Own(_), Some(peer)) => check_own_link(ends.own.ip(), peer.ip()).map(|()| ends),
+        _ => Ok(ends),
+    }
+}
+
+/// The two ends of the mirror outside of any tunnel, as the server on which this process runs sees them.
 pub fn mirror_ends(plan: &ClusterPlan, own_node: u64) -> anyhow::Result<MirrorEnds> {
     let servers = plan.hosts().filter(|host| !host.is_arbiter);
     let own =
@@ -170,6 +262,13 @@ pub fn mirror_ends(plan: &ClusterPlan, own_node: u64) -> anyhow::Result<MirrorEn
         .map(|host| host.resolve())
         .transpose()?;
     let peer = peer.map(|address| SocketAddr::new(address.ip(), MIRROR_PORT));
-    let secret = plan.mirror.as_ref().context("the cluster has no mirror")?.secret.clone();
-    Ok(MirrorEnds { own_name: host_name()?, own, peer, secret })
+    let mirror = plan.mirror.as_ref().context("the cluster has no mirror")?;
+    let ends = MirrorEnds { own_name: host_name()?, own, peer, secret: mirror.secret.clone() };
+    Ok(match mirror.link {
+        MirrorLink::Own(LinkAddresses { first, other }) if own_node == plan.first_host.node => {
+            ends.between(first, other)
+        }
+        MirrorLink::Own(LinkAddresses { first, other }) => ends.between(other, first),
+        MirrorLink::Clear | MirrorLink::Tunnel => ends,
+    })
 }

@@ -12,6 +12,7 @@ use holdfast_terminal::CommandResult;
 use holdfast_terminal::confirmation::ask;
 use serde::{Deserialize, Serialize};
 
+use super::mirror_link::MirrorLink;
 use crate::empty_disk::Disk;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ValueEnum)]
@@ -64,6 +65,8 @@ pub struct MirrorPlan {
     pub secret: String,
     /// DRBD's current UUID of both empty copies.
     pub generation: u64,
+    #[serde(default, skip_serializing_if = "MirrorLink::is_clear")]
+    pub link: MirrorLink,
 }
 
 impl fmt::Debug for MirrorPlan {
@@ -80,16 +83,22 @@ impl MirrorPlan {
             first_disk,
             secret: (0..3).map(|_| format!("{:016x}", HostRandom.next_u64())).collect(),
             generation: creation::new_generation(HostRandom.next_u64()),
+            link: MirrorLink::Clear,
         })
     }
 
     /// The plan for a server that joins later. Its disk must hold the device, which may have grown. `new_node` is None
     /// if that server is a member already.
-    pub fn for_later_server(&self, new_node: Option<u64>) -> anyhow::Result<MirrorPlan> {
+    pub fn for_later_server(
+        &self,
+        new_node: Option<u64>,
+        link: MirrorLink,
+    ) -> anyhow::Result<MirrorPlan> {
         let secret = MirrorEnds::secret_for_later_server(new_node)?;
         Ok(MirrorPlan {
             first_disk_bytes: disk_bytes_for(RESOURCE.size()?),
             secret,
+            link,
             ..self.clone()
         })
     }
@@ -130,6 +139,7 @@ mod tests {
             first_disk_bytes: 0,
             secret: "hidden".to_owned(),
             generation: 0,
+            link: MirrorLink::Clear,
         };
         assert!(!format!("{plan:?}").contains("hidden"));
     }

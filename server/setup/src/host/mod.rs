@@ -4,13 +4,16 @@
 //! with the same cluster instead of creating a second one.
 
 mod choices;
+mod console;
 mod correction;
+mod extras;
 mod fence_choice;
 mod firewalls;
 mod installation;
 mod invitation;
 mod invite;
 mod mirror;
+mod mirror_link;
 mod mirror_plan;
 mod plan;
 mod record;
@@ -35,7 +38,7 @@ use holdfast_terminal::{CommandResult, block_on};
 
 use choices::SetupChoices;
 pub use invite::{INVITE_EXAMPLES, INVITE_HELP, InviteArguments, run_invite};
-use mirror::MirrorHalf;
+use mirror::{DiskOptions, MirrorHalf};
 use record::{NodeOrigin, SetupLock, SetupRecord};
 
 pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node.\n\n\
@@ -43,6 +46,10 @@ pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node
     makes a mirror itself. It asks for what it cannot find out, shows what it will do, writes the configuration, creates the CA and the data directory, gives the volume \
     to the node's user, starts the service and runs `holdfast doctor`. It then prints a `holdfast join` command for \
     each other host.\n\n\
+    It offers the console, mail and a schedule of snapshots. With --yes, or without a terminal, only their options switch them \
+    on. The command that completes the cluster prints the console's token: this one with --alone, otherwise the last join.\n\n\
+    A new mirror uses a link of its own if you name one. Otherwise WireGuard encrypts it, or the command says that it is in \
+    clear, because a server lacks WireGuard.\n\n\
     Run it again to continue after an interruption, or to get new tokens for the hosts that have not joined. Until \
     another host has joined, --peer and --arbiter can be corrected that way. It \
     overwrites no configuration, data directory or volume of another cluster. Without a terminal it asks nothing, and \
@@ -50,7 +57,10 @@ pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node
     The exit status is 1 if the node was not set up, or if a test of `holdfast doctor` has failed.";
 
 pub const SETUP_EXAMPLES: &str = "Two servers with an empty disk each, and an arbiter:\n  \
-    holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --disk /dev/sdb --mail admin@example.org\n\n\
+    holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --disk /dev/sdb --console --mail admin@example.org\n\n\
+    The same with snapshots, and with a cable for the mirror:\n  \
+    holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --disk /dev/sdb --file-system btrfs --snapshots \\\n    \
+    --mirror-link 10.0.0.1,10.0.0.2\n\n\
     One server, to which `holdfast invite` adds the others later:\n  \
     holdfast setup --alone --disk /dev/sdb\n\n\
     Three hosts on CephFS, which is mounted at /srv/holdfast:\n  \
@@ -64,7 +74,7 @@ pub const JOIN_HELP: &str = "Make this host a node of the cluster that `holdfast
     Run this as root, after the package is installed and any shared storage is mounted. The token fetches the node's settings \
     and certificate from the first host. It works once, within a day, and only on the host for which it was made. The \
     command tests the ports in both directions, shows what it will do, writes the configuration, starts the service and runs \
-    `holdfast doctor`.\n\n\
+    `holdfast doctor`. The second server of a mirror tests its link, such as WireGuard's UDP port, before it touches its disk.\n\n\
     Run it again to continue after an interruption. To add a host to a cluster later, get its token from \
     `holdfast invite`.\n\n\
     The exit status is 1 if the node was not set up, or if a test of `holdfast doctor` has failed.";
@@ -73,7 +83,7 @@ pub const JOIN_HELP: &str = "Make this host a node of the cluster that `holdfast
 pub struct SetupArguments {
     #[command(flatten)]
     choices: SetupChoices,
-    /// Do not ask for confirmation
+    /// Do not ask for confirmation, nor for what is optional
     #[arg(long)]
     yes: bool,
 }
@@ -83,9 +93,8 @@ pub struct JoinArguments {
     /// The token that `holdfast setup` or `holdfast invite` has printed for this host. Other users of the host can read arguments; without
     /// this one, the token is asked for, or read from standard input
     token: Option<String>,
-    /// The empty disk that becomes this server's copy, if `holdfast setup` had --disk. It is formatted
-    #[arg(long, value_name = "DEVICE")]
-    disk: Option<String>,
+    #[command(flatten)]
+    disk: DiskOptions,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -113,12 +122,12 @@ pub fn run_setup(arguments: SetupArguments) -> CommandResult {
         }
         None => {
             installation::ensure_host_is_unused()?;
-            let plan = arguments.choices.complete()?;
+            let plan = arguments.choices.complete(!arguments.yes)?;
             block_on(service::ensure_no_node_listens(&plan))?;
             SetupRecord::for_first_node(plan, arguments.choices)
         }
     };
-    complete(record, &lock, None, arguments.yes)
+    complete(record, &lock, DiskOptions::default(), arguments.yes)
 }
 
 fn ensure_same_choices(record: &SetupRecord, choices: &SetupChoices) -> CommandResult {
@@ -187,7 +196,7 @@ fn ensure_same_token(record: &SetupRecord, token: Option<&JoinToken>) -> Command
 fn complete(
     mut record: SetupRecord,
     lock: &SetupLock,
-    disk: Option<String>,
+    disk: DiskOptions,
     is_confirmed: bool,
 ) -> CommandResult {
     if record.is_installed {
@@ -196,11 +205,17 @@ fn complete(
         let mirror = MirrorHalf::prepare(&record, disk)?;
         // It is saved only after the confirmation.
         record.disk = mirror.as_ref().map(|half| half.stable_path.clone());
-        let installation = installation::Installation::prepare(&record, mirror)?;
+        let installation = installation::Installation::prepare(&record, mirror.as_ref())?;
         block_on(firewalls::check_before_installation(&record))?;
         print!("{}", installation.describe());
         confirm("Set up this host?", is_confirmed)?;
         record.save(lock)?;
+        if let Some(mirror) = &mirror {
+            mirror.connect(&mut record, lock)?;
+            if let Some(address) = mirror.inviter_address() {
+                block_on(firewalls::check_mirror(&record.plan.first_host, address))?;
+            }
+        }
         installation.carry_out(lock)?;
         record.mark_installed(lock)?;
     }
@@ -218,11 +233,32 @@ fn complete(
     let firewalls = block_on(firewalls::find_firewalls(&record, &config))?;
     firewalls.iter().for_each(|problem| println!("FAIL  firewall: {problem}."));
     let has_failed = severity == Severity::Fail || !firewalls.is_empty();
+    let extras = report_extras(&record, &config, absent_hosts.is_empty());
     if !(has_failed && absent_hosts.is_empty()) {
         print!("{}", invitation::next_steps(&record, &config, &absent_hosts, standby)?);
     }
+    extras?;
     if has_failed {
         bail!("a test has failed, see FAIL above. Fix that, and run `holdfast doctor` again");
     }
+    Ok(())
+}
+
+/// `is_complete` says that all hosts run, so that the cluster can store a token and a schedule.
+fn report_extras(record: &SetupRecord, config: &NodeConfig, is_complete: bool) -> CommandResult {
+    let plan = &record.plan;
+    let address = &record.host()?.address;
+    if config.console == Some(console::settings(address)) {
+        print!("{}", console::describe(address)?);
+    }
+    if record.joins_later || !(plan.has_console || plan.has_snapshots) {
+        return Ok(());
+    }
+    if is_complete {
+        block_on(extras::start(plan, config))?;
+    } else if plan.has_console {
+        println!("The last `holdfast join` prints the console's token.");
+    }
+    println!();
     Ok(())
 }

@@ -10,6 +10,7 @@ use holdfast_host::own_address::{self, HostAddressError};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
 
+use super::console;
 use super::fence_choice::FenceChoice;
 use super::mirror_plan::MirrorPlan;
 
@@ -65,6 +66,12 @@ pub struct ClusterPlan {
     /// The nodes run as root, so that they can serve the files of other users.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_as_root: bool,
+    /// The servers serve the console.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_console: bool,
+    /// The command that completes the cluster schedules snapshots.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_snapshots: bool,
 }
 
 /// What a node's configuration takes from its own host.
@@ -115,6 +122,9 @@ impl ClusterPlan {
         if host.is_arbiter {
             return text;
         }
+        if self.has_console {
+            text += &console::settings(&host.address).to_toml();
+        }
         text += &format!("\n[[volume]]\nid = {}\npath = {}\n", VOLUME.0, quoted(&self.volume));
         text += &self.fence.to_toml();
         if let Some(options) = self.mirror.as_ref().and_then(MirrorPlan::mount_options) {
@@ -151,6 +161,8 @@ pub mod tests {
             mirror: None,
             mail: vec!["root".to_owned()],
             runs_as_root: false,
+            has_console: true,
+            has_snapshots: false,
         }
     }
 
@@ -180,6 +192,7 @@ pub mod tests {
         assert_eq!(configs[1].name, "files\"1");
         assert!(configs[1].fence.cephfs(VOLUME).is_some());
         assert_eq!(configs[2].peer_listen.to_string(), "third:14451");
+        assert!(configs[1].console.as_ref().unwrap().tls.is_some() && configs[2].console.is_none());
         assert!(configs[2].is_arbiter() && configs[2].volumes.is_empty());
     }
 }

@@ -7,6 +7,7 @@ use std::{fmt, io};
 use anyhow::{Context, anyhow, bail};
 use holdfast_cli::cluster::next_steps::is_unit_installed;
 use holdfast_cluster::raft::ParcelId;
+use holdfast_maintenance::tunnel::TunnelOffer;
 use holdfast_system::files::{with_path, write_atomically};
 use holdfast_system::input::SizeLimit;
 use holdfast_terminal::CommandResult;
@@ -48,7 +49,7 @@ impl SetupLock {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeOrigin {
     /// The first node, with the options of its command.
@@ -57,13 +58,22 @@ pub enum NodeOrigin {
     Token(ParcelId),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SetupRecord {
     pub plan: ClusterPlan,
     pub node: u64,
     pub origin: NodeOrigin,
     /// The bytes of the certificate parcel that a token has fetched, until it is installed. Contains the node's key.
     pub certificate: Option<Vec<u8>>,
+    /// The console's key and certificate that a token has fetched, until they are installed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console_identity: Option<String>,
+    /// The tunnel that the inviting server has offered, until this host is installed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel_offer: Option<TunnelOffer>,
+    /// The inviting server has this host's answer to that offer, which is the link in the plan.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paired: bool,
     /// The disk that the administrator has given up for a new mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
@@ -84,6 +94,9 @@ impl SetupRecord {
             node,
             origin,
             certificate: None,
+            console_identity: None,
+            tunnel_offer: None,
+            is_paired: false,
             disk: None,
             joins_later: false,
             is_installed: false,
@@ -109,6 +122,8 @@ impl SetupRecord {
 
     pub fn mark_installed(&mut self, lock: &SetupLock) -> CommandResult {
         self.certificate = None;
+        self.console_identity = None;
+        self.tunnel_offer = None;
         self.is_installed = true;
         self.save(lock)
     }

@@ -4,11 +4,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
 use holdfast_system::files::with_path;
 use holdfast_system::input::printable;
 use holdfast_terminal::CommandResult;
-use holdfast_terminal::confirmation::ask;
+use holdfast_terminal::confirmation::ask_yes_or_no;
 use holdfast_terminal::node_account::NodeAccount;
 
 use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY};
@@ -37,12 +36,7 @@ pub fn offer(volume: &Path, account: &NodeAccount) -> anyhow::Result<bool> {
     let question = format!(
         "On this storage, {problem}\nRun the nodes as root, which serves the files as they are"
     );
-    let answer = ask(&question, Some("no"), |answer| match answer.to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(true),
-        "n" | "no" => Ok(false),
-        _ => bail!("write yes or no"),
-    })?;
-    Ok(answer == Some(true))
+    ask_yes_or_no(&question, false)
 }
 
 /// The directories must be empty.

@@ -43,6 +43,12 @@ impl StorageKind {
         Ok(StorageKind::of(mount, fstab.as_ref().and_then(|it| it.entry_at(&mount.mount_point))))
     }
 
+    /// True if a node can take snapshots without a command of the administrator's.
+    pub fn has_snapshots(&self) -> bool {
+        matches!(self, StorageKind::CephFs { .. })
+            || *self == StorageKind::Local("btrfs".to_owned())
+    }
+
     fn of(mount: &MountEntry, configured: Option<&MountEntry>) -> StorageKind {
         let fs_type = mount.fs_type.clone();
         match fs_type.as_str() {
