@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import tempfile
+import threading
 from collections.abc import Iterator
 
 import pytest
@@ -49,10 +50,12 @@ def remotely(node: LoopNode, *words) -> str:
 
 
 def read_until(command: subprocess.Popen, text: str) -> None:
-    lines = []
+    deadline, lines = threading.Timer(PATIENCE_SECONDS, command.kill), []
+    deadline.start()
     while not lines or text not in lines[-1]:
         lines.append(command.stdout.readline())
         assert lines[-1], lines
+    deadline.cancel()
 
 
 @contextlib.contextmanager
@@ -128,7 +131,9 @@ def test_a_job_that_a_failover_interrupts_early_is_not_done_and_can_be_repeated(
         command = node.cluster.spawn(ARBITER, *words)
         read_until(command, "waiting for another restore")
         node.cluster.kill(NODE)
-        read_until(command, "Waiting for the outcome")
+        until(
+            "node 2 inquires", lambda: "waiting for another restore" in node.cluster.log(2, "maintenance").read_text()
+        )
     output = command.communicate(timeout=3 * PATIENCE_SECONDS)[0]
     assert command.returncode == 1 and "no file was changed" in output, output
     assert contents(node.volume / "data") == NEW
