@@ -62,6 +62,11 @@ impl FaultInjector {
         FaultInjector { own_share, ..FaultInjector::dedicated(nodes, login) }
     }
 
+    /// True if the cluster has no other clients than those under test.
+    pub fn is_dedicated(&self) -> bool {
+        self.own_share.is_none()
+    }
+
     /// Nodes that faults have taken out of service.
     pub fn drained(&self) -> Vec<NodeId> {
         self.drained.lock().iter().copied().collect()

@@ -61,6 +61,18 @@ def test_a_fault_waits_for_its_request_counted_from_now(cluster, held):
     assert cluster.events("served")[-1]["outage_seconds"] > 0
 
 
+def test_a_fault_finds_the_encrypted_request_of_a_user_who_was_added_later(program, cluster, request):
+    add_user = [program, "user", "add", "later", "--node-dir", cluster.info["nodes"][0]["directory"]]
+    subprocess.run(add_user, input="another password\n", text=True, check=True)
+    later = DevCluster(cluster.info | {"user": "later", "password": "another password"})
+    writer = later.new_writer(request.node.originalname)
+    assert cluster.post("faults/reset?on=write:1")["pending"]
+    writer.write(0, b"counted")
+    assert writer.client.session.encrypt_data and cluster.recover() == []
+    cluster.post("faults/handle-gone")
+    writer.stop()
+
+
 def test_a_reset_reaches_an_idle_client_at_once(cluster, held):
     ended = len(cluster.events("disconnected"))
     assert not cluster.post("faults/reset")["pending"]

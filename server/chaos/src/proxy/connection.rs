@@ -107,7 +107,7 @@ pub struct ProxyConnection {
 impl ProxyConnection {
     pub fn new(shared: Arc<ProxyState>, node: NodeId, id: u64) -> ProxyConnection {
         let state = ConnectionState {
-            crypto: ConnectionCrypto::new(shared.nt_hash.clone()),
+            crypto: ConnectionCrypto::new(shared.passwords.hashes()),
             credits: CreditThrottle::new(),
             response_actions: BTreeMap::new(),
             awaited: BTreeMap::new(),
@@ -268,6 +268,10 @@ impl ProxyConnection {
         let decoded = self.note_request(&frame);
         self.wait_if_slow().await;
         let Some(decoded) = decoded else { return Ok(frame) };
+        if self.state.lock().crypto.lacks_password() {
+            self.shared.passwords.read_from(&self.shared.cluster).await;
+            self.state.lock().crypto.nt_hashes = self.shared.passwords.hashes();
+        }
         for part in &decoded.messages {
             self.count_and_trigger(MessageKind::Request(part.header.command), part).await?;
         }

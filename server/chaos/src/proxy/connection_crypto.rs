@@ -1,4 +1,4 @@
-//! The keys of the sessions on a connection, which follow from the password of the cluster's user
+//! The keys of the sessions on a connection, which follow from the passwords of the cluster's users
 //! and from the messages of the logon. With them, the proxy reads encrypted frames, and changes
 //! messages like an SMB server.
 
@@ -55,7 +55,7 @@ struct ProxySessionKeys {
 
 /// The negotiated algorithms and the session keys of one connection.
 pub struct ConnectionCrypto {
-    nt_hash: NtHash,
+    pub nt_hashes: Vec<NtHash>,
     negotiated: Option<NegotiatedParameters>,
     preauth: PreauthHash,
     /// First requests of logons, by message id. The response names the session.
@@ -65,17 +65,22 @@ pub struct ConnectionCrypto {
 }
 
 impl ConnectionCrypto {
-    /// Creates the state of a new connection. `nt_hash` is that of the password of the cluster's
-    /// user.
-    pub fn new(nt_hash: NtHash) -> ConnectionCrypto {
+    /// Creates the state of a new connection. `nt_hashes` are those of the passwords that clients may use.
+    pub fn new(nt_hashes: Vec<NtHash>) -> ConnectionCrypto {
         ConnectionCrypto {
-            nt_hash,
+            nt_hashes,
             negotiated: None,
             preauth: PreauthHash::ZERO,
             first_requests: BTreeMap::new(),
             logons: BTreeMap::new(),
             sessions: BTreeMap::new(),
         }
+    }
+
+    /// True if a client has just authenticated with a password that is not among `nt_hashes`.
+    pub fn lacks_password(&self) -> bool {
+        let mut logons = self.logons.values().filter(|logon| !logon.authenticate.is_empty());
+        logons.any(|logon| self.nt_hashes.iter().all(|hash| logon.session_key(hash).is_none()))
     }
 
     /// The messages of a frame. None if it is not SMB 2, or of a session whose keys are unknown.
@@ -210,7 +215,8 @@ impl ConnectionCrypto {
             NtStatus::SUCCESS => {
                 let logon = self.logons.remove(&session);
                 let keys = logon.zip(self.negotiated).and_then(|(logon, negotiated)| {
-                    let session_key = logon.session_key(&self.nt_hash)?;
+                    let session_key =
+                        self.nt_hashes.iter().find_map(|hash| logon.session_key(hash))?;
                     Some(ProxySessionKeys::derive(negotiated, &session_key, &logon.preauth))
                 });
                 if let Some(keys) = keys {

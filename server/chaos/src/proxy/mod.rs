@@ -6,6 +6,7 @@ mod connection_crypto;
 mod credits;
 mod frames;
 mod observer;
+mod passwords;
 mod service;
 
 use std::io;
@@ -14,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -30,6 +30,7 @@ use crate::scheduled_fault::{FaultTrigger, ScheduledFault};
 use crate::trigger_point::{MessageCounts, MessageKind, TriggerPoint};
 use connection::ProxyConnection;
 use observer::ClientObserver;
+use passwords::KnownPasswords;
 
 /// Timeout for a node to accept a connection. A frozen one never does.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -41,7 +42,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 struct ProxyState {
     cluster: Arc<FaultInjector>,
     timeline: Arc<RoundTimeline>,
-    nt_hash: NtHash,
+    passwords: KnownPasswords,
     round: Mutex<RoundState>,
     observer: Mutex<ClientObserver>,
     /// Number of connections so far.
@@ -82,7 +83,7 @@ impl FaultProxy {
         let shared = Arc::new(ProxyState {
             cluster,
             timeline,
-            nt_hash: NtHash::of_password(password),
+            passwords: KnownPasswords::new(password),
             round: Mutex::new(RoundState::new(Vec::new())),
             observer: Mutex::default(),
             connection_count: AtomicU64::new(0),

@@ -71,7 +71,7 @@ fn part(text: &str) -> Part {
 /// every message before it, in the right order, and derives the same key.
 #[test]
 fn the_keys_are_those_of_the_published_logon() {
-    let mut crypto = ConnectionCrypto::new(NtHash::of_password(""));
+    let mut crypto = ConnectionCrypto::new(vec![NtHash::of_password("")]);
     for (text, sender) in [
         (NEGOTIATE_REQUEST, Sender::Client),
         (NEGOTIATE_RESPONSE, Sender::Server),
