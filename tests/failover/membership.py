@@ -269,7 +269,7 @@ def refused(what, *arguments):
 def wrong_use(members, asked):
     whom = ("--node-dir", members.cluster.node_dir(asked))
     nowhere = members.peer(9)
-    refused("no node 9 waits to be added", "node", "add", 9, "--address", nowhere, *whom)
+    refused("no node 9 waits to be added", "node", "add", 9, "--address", nowhere, "--wait", 2, *whom)
     refused("a member already", "node", "add", 2, "--address", nowhere, *whom)
     refused("the address of node 2", "node", "add", 9, "--address", members.peer(2), *whom)
     refused("the members are 1, 2, 3", "node", "remove", 7, *whom)

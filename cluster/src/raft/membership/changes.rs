@@ -171,9 +171,14 @@ impl MemberChangeExecutor {
 
     async fn add_learner(&self, node: NodeId, address: String) -> StepResult {
         let probe = timeout(PROBE_TIMEOUT, self.links.probe(node.0, &address)).await;
-        let welcome = probe.unwrap_or_else(|_| Err(ConnectError::new("no answer in time")));
+        let welcome = probe.unwrap_or_else(|_| Err(ConnectError::unanswered("no answer in time")));
         let welcome = welcome.map_err(|reason| {
-            MemberChangeStatus::Refused(format!(
+            // The node may be starting, so the administrator's command asks again.
+            let status = match reason.is_unanswered {
+                true => MemberChangeStatus::InProgress,
+                false => MemberChangeStatus::Refused,
+            };
+            status(format!(
                 "no node {0} waits to be added at {address}: {reason}. First create its data \
                  directory with `holdfast cluster init --join`, and start `holdfast serve` there",
                 node.0

@@ -243,7 +243,7 @@ impl PeerLink {
                     // There is no receiver any more once the node shuts down.
                     let _ = self.events.send(LinkEvent::Lost { peer: self.peer });
                 }
-                Err(ConnectError { message: reason }) => {
+                Err(ConnectError { message: reason, .. }) => {
                     tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
                     self.set_unreachable(&reason);
                 }

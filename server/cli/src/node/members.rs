@@ -19,7 +19,7 @@ use holdfast_terminal::progress_poller::ProgressPoller;
 pub const ADD_HELP: &str = "Add a new node to the running cluster.\n\n\
     If `holdfast setup` has created the cluster, `holdfast invite` does all of the following for you.\n\n\
     First create the data directory of the new node with `holdfast cluster init --join`, and start it with \
-    `holdfast serve`. It waits there until you add it. The new node first receives the state of the cluster, and then \
+    `holdfast serve`. It waits there until you add it, and this command waits while it starts. The new node first receives the state of the cluster, and then \
     votes. Clients notice nothing. If this command is interrupted, run it again: it continues.\n\n\
     The cluster itself records its members and their addresses. You need not change the [[cluster.peer]] entries of \
     the other nodes' configuration files.";

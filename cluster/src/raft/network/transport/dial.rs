@@ -98,7 +98,7 @@ impl PeerDialer {
     async fn connect_tcp(&self) -> Result<TcpStream, ConnectError> {
         let cache = match &self.target {
             DialTarget::Ip(socket) => {
-                return TcpStream::connect(socket).await.map_err(ConnectError::new);
+                return TcpStream::connect(socket).await.map_err(ConnectError::unanswered);
             }
             DialTarget::Name(cache) => cache,
         };
@@ -108,7 +108,8 @@ impl PeerDialer {
         let attempts = sockets.into_iter().map(|socket| {
             Box::pin(async move {
                 let connected = TcpStream::connect(socket).await;
-                connected.map_err(|error| ConnectError::new(format!("{}: {error}", socket.ip())))
+                connected
+                    .map_err(|error| ConnectError::unanswered(format!("{}: {error}", socket.ip())))
             })
         });
         select_ok(attempts).await.map(|(stream, _)| stream)

@@ -82,12 +82,19 @@ impl PeerSecurity {
 #[error("{message}")]
 pub struct ConnectError {
     pub message: String,
+    /// Nothing has answered at the address, as while a host or its node starts.
+    pub is_unanswered: bool,
 }
 
 impl ConnectError {
     /// An error with the text of `cause`.
     pub fn new(cause: impl ToString) -> ConnectError {
-        ConnectError { message: cause.to_string() }
+        ConnectError { message: cause.to_string(), is_unanswered: false }
+    }
+
+    /// Like [`ConnectError::new`], if nothing has answered.
+    pub fn unanswered(cause: impl ToString) -> ConnectError {
+        ConnectError { is_unanswered: true, ..ConnectError::new(cause) }
     }
 }
 

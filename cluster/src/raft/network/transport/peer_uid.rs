@@ -62,7 +62,7 @@ async fn check(socket: SocketKey) -> Result<(), ConnectError> {
         Ok(None) => "it has ended, or no process of this host owns the connection".to_owned(),
         Err(error) => format!("cannot find out whose process it is: {error}"),
     };
-    Err(ConnectError { message })
+    Err(ConnectError::new(message))
 }
 
 /// Looks sockets up in one table, with at most one thread.
