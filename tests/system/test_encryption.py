@@ -76,7 +76,7 @@ def test_a_settings_file_of_the_former_default_gives_the_new_one_and_a_signed_se
     old.write_text(exported.read_text().replace("encrypt_marked_shares_only = true\n", ""))
     old.chmod(0o600)
 
-    node.administer(1, "apply", old)
+    node.administer(1, "apply", old, "--yes")
     assert node.status(1)["encryption"] == "desired"
     handle.write(0, b"signed")
     assert not client.session.encrypt_data
@@ -84,5 +84,5 @@ def test_a_settings_file_of_the_former_default_gives_the_new_one_and_a_signed_se
     handle.reconnect()
     assert client.session.encrypt_data and handle.read(0, 6) == b"signed"
 
-    node.administer(1, "apply", exported)
+    node.administer(1, "apply", exported, "--yes")
     assert node.status(1)["encryption"] == "marked-shares"

@@ -149,6 +149,11 @@ impl ClusterMember {
         self.log_health.sync_latencies()
     }
 
+    /// The nodes that this one has refused because their data directories are new or outdated.
+    pub fn refused_nodes(&self) -> Vec<NodeId> {
+        self.identities.refused_nodes()
+    }
+
     /// The members that do not reply to this node now, and why, for administrators.
     pub async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {
         self.links.unreachable_members(&self.roster.members()).await

@@ -1,34 +1,34 @@
 //! Shows and changes the access control list of a path, without an access check.
 
+mod inheritance;
+mod propagation;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::ShareSettings;
 use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_node::Node;
 use holdfast_node::access::{
     AccessToken, descriptor_for_new_file, stored_or_default_descriptor, trustee,
 };
 use holdfast_node::gate::NodePermit;
 use holdfast_node::session::{security_descriptor, volume_for_share};
 use holdfast_node::volume::Volume;
-use holdfast_node::{Node, recycle_bin};
 use holdfast_proto::types::security_descriptor::{
     Ace, AceBody, AceFlags, AceType, Acl, AclField, SecurityControl, SecurityDescriptor,
 };
 use holdfast_proto::types::{AccessMask, Sid};
-use holdfast_vfs::name_translation::to_client_name;
 use holdfast_vfs::unix_rights::share_root_descriptor;
-use holdfast_vfs::{FileKind, FileRef, OpenAccess, VfsError, VfsFile, VfsResult, VolumePath};
+use holdfast_vfs::{FileKind, OpenAccess, VfsError, VfsFile, VfsResult, VolumePath};
 use tonic::Status;
 
+pub(super) use self::propagation::{Propagation, propagate};
 use crate::audit::access_name;
 use crate::built_in_names::NameUse;
 use crate::pb::{self, acl_change::Base};
 use crate::refusals::refusal_status;
 use crate::share_access::PrincipalResolver;
-
-/// Entries of a directory that one request changes.
-const PROPAGATION_BATCH: usize = 32;
 
 /// An open file or directory of a share. Its user holds a permit of the gate.
 struct AclTarget {
@@ -73,13 +73,6 @@ impl AclTarget {
     fn is_directory(&self) -> bool {
         self.file.kind() == FileKind::Directory
     }
-
-    async fn pass_on_to(&self, node: &Node, permit: &NodePermit, child: &FileRef) -> VfsResult<()> {
-        let file =
-            self.volume.with(permit).open(node.issuer(), child, OpenAccess::METADATA).await?;
-        let own = parse(security_descriptor(&self.share, &*file).await?);
-        store(&*file, &inherited(&self.descriptor, own, file.kind() == FileKind::Directory)).await
-    }
 }
 
 pub(super) async fn show(node: &Node, path: &str) -> Result<pb::FileAcl, Status> {
@@ -98,23 +91,23 @@ pub(super) async fn show(node: &Node, path: &str) -> Result<pb::FileAcl, Status>
             AceBody::Mask { mask, sid } => (name_of(sid), sid.to_string(), mask.map_generic().0),
             AceBody::Opaque(_) => ("(conditional entry)".to_owned(), String::new(), 0),
         };
-        let denied = matches!(
-            ace.ace_type,
-            AceType::ACCESS_DENIED
-                | AceType::ACCESS_DENIED_CALLBACK
-                | AceType::ACCESS_DENIED_OBJECT
-        );
-        pb::AclEntry { name, sid, access, denied, flags: ace.flags.0.into() }
+        pb::AclEntry { name, sid, access, denied: is_denial(ace), flags: ace.flags.0.into() }
     };
     Ok(pb::FileAcl {
         owner: target.descriptor.owner.as_ref().map(name_of).unwrap_or_default(),
         entries: aces.iter().map(entry).collect(),
         directory: target.is_directory(),
         mode: rights.map(|rights| rights.mode & 0o7777),
+        former_descriptor: Vec::new(),
     })
 }
 
-pub(super) async fn change(node: &Node, path: &str, change: &pb::AclChange) -> Result<(), Status> {
+/// Returns the former descriptor.
+pub(super) async fn change(
+    node: &Node,
+    path: &str,
+    change: &pb::AclChange,
+) -> Result<Vec<u8>, Status> {
     let state = node.cluster.state();
     let resolver = PrincipalResolver::new(&state, node)?;
     let names: Vec<&String> = change
@@ -151,7 +144,8 @@ pub(super) async fn change(node: &Node, path: &str, change: &pb::AclChange) -> R
         }
     }
     edit_entries(&mut descriptor, change, &resolver, target.is_directory())?;
-    store(&*target.file, &descriptor).await.map_err(|error| storage_status(path, &error))
+    store(&*target.file, &descriptor).await.map_err(|error| storage_status(path, &error))?;
+    Ok(target.descriptor.to_bytes().into())
 }
 
 fn edit_entries(
@@ -215,46 +209,6 @@ fn edit_entries(
     Ok(())
 }
 
-/// Replaces the lists of the next entries of a directory by inherited ones. Links and recycle bins stay as they are.
-pub(super) async fn propagate(
-    node: &Node,
-    request: &pb::PropagateAclRequest,
-) -> Result<pb::PropagateAclReply, Status> {
-    let permit = enter_gate(node).await?;
-    let directory = &AclTarget::open(node, &permit, &request.path).await?;
-    let listing = directory.file.list(request.after.as_deref(), PROPAGATION_BATCH).await;
-    let mut listing = listing.map_err(|error| storage_status(&request.path, &error))?;
-    let after =
-        listing.entries.last().filter(|_| !listing.is_at_end).map(|entry| entry.name.clone());
-    listing.entries.retain(|entry| {
-        matches!(entry.stat.kind, FileKind::File | FileKind::Directory)
-            && !recycle_bin::contains(&entry.name)
-    });
-    let children: Vec<FileRef> = listing
-        .entries
-        .iter()
-        .map(|entry| FileRef { path: directory.path.join(&entry.name), key: entry.stat.key })
-        .collect();
-    let results = futures::future::join_all(
-        children.iter().map(|child| directory.pass_on_to(node, &permit, child)),
-    )
-    .await;
-    let mut reply = pb::PropagateAclReply { after, ..Default::default() };
-    for (entry, result) in listing.entries.iter().zip(results) {
-        let path = format!("{}/{}", request.path, to_client_name(&entry.name));
-        match result {
-            // A client has deleted or renamed it since the listing.
-            Err(error) if error.is_gone() => continue,
-            result => result.map_err(|error| storage_status(&path, &error))?,
-        }
-        reply.changed += 1;
-        if entry.stat.kind == FileKind::Directory {
-            reply.subdirectories.push(path);
-        }
-    }
-    Ok(reply)
-}
-
 /// A change as the audit log has it.
 pub(super) fn describe_change(change: &pb::AclChange) -> String {
     let mut parts = vec![format!("from the {} list", change.base().as_str_name().to_lowercase())];
@@ -287,6 +241,13 @@ fn parse(stored: Option<Bytes>) -> SecurityDescriptor {
         ..SecurityDescriptor::default()
     };
     stored_or_default_descriptor(stored.as_ref()).unwrap_or_else(|_| empty())
+}
+
+fn is_denial(ace: &Ace) -> bool {
+    matches!(
+        ace.ace_type,
+        AceType::ACCESS_DENIED | AceType::ACCESS_DENIED_CALLBACK | AceType::ACCESS_DENIED_OBJECT
+    )
 }
 
 /// A missing list grants everything.

@@ -501,6 +501,27 @@ impl AdminClient {
         Ok(self.stub.propagate_acl(request).await?.into_inner())
     }
 
+    /// Like [`AdminClient::propagate_acl`], but replaces only inherited entries.
+    pub async fn pass_on_acl(
+        &mut self,
+        request: pb::PropagateAclRequest,
+    ) -> AdminResult<pb::PropagateAclReply> {
+        Ok(self.stub.pass_on_acl(request).await?.into_inner())
+    }
+
+    /// Warnings of directories that become the homes of these users, and belong to other accounts.
+    pub async fn find_old_homes(&mut self, users: Vec<String>) -> AdminResult<Vec<String>> {
+        match self
+            .stub
+            .find_old_homes(pb::FindOldHomesRequest { users, share: String::new() })
+            .await
+        {
+            // A node of release 0.5.0 does not look.
+            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+            reply => Ok(reply?.into_inner().warnings),
+        }
+    }
+
     /// Returns the secret of the new token.
     pub async fn add_console_token(&mut self, token: pb::ConsoleToken) -> AdminResult<String> {
         Ok(self.stub.add_console_token(token).await?.into_inner().secret)

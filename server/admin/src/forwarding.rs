@@ -10,10 +10,11 @@ use holdfast_proto::types::{NodeId, VolumeId};
 use prost::Message;
 use tonic::{Code, Status};
 
+use crate::hosts::describe_logged_host;
 use crate::pb::forwarded_request::Kind;
 use crate::refusals::submit_error_status;
 use crate::service::{AdminService, JoinedNode, snapshots};
-use crate::{access_explanation, acl, jobs, pb, share_storage};
+use crate::{access_explanation, acl, jobs, old_homes, pb, share_storage};
 
 /// Longer than a run of a snapshot command may take.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(900);
@@ -73,7 +74,8 @@ pub(crate) async fn forward<R: Message + Default>(
     };
     let unable = || {
         Status::failed_precondition(format!(
-            "node {number}, which has the volume, is starting or runs an older program. Try again, or run the command on its host"
+            "node {number}, which has the volume, is starting or runs an older program. Try again, or run the command on {}",
+            describe_logged_host(&node.cluster.state(), server)
         ))
     };
     let reply =
@@ -125,9 +127,18 @@ async fn carry_out(joined: &JoinedNode, kind: Kind) -> Result<Vec<u8>, Status> {
             acl::show(node, &path).await?.encode_to_vec()
         }
         Kind::Acl(pb::EditAclRequest { path, change: Some(change) }) => {
-            acl::change(node, &path, &change).await.map(|()| pb::Done {})?.encode_to_vec()
+            let former_descriptor = acl::change(node, &path, &change).await?;
+            pb::FileAcl { former_descriptor, ..pb::FileAcl::default() }.encode_to_vec()
         }
-        Kind::PropagateAcl(request) => acl::propagate(node, &request).await?.encode_to_vec(),
+        Kind::PropagateAcl(request) => {
+            acl::propagate(node, &request, acl::Propagation::WholeLists).await?.encode_to_vec()
+        }
+        Kind::PassOnAcl(request) => {
+            acl::propagate(node, &request, acl::Propagation::InheritedEntries)
+                .await?
+                .encode_to_vec()
+        }
+        Kind::FindOldHomes(request) => old_homes::find(node, &request).await?.encode_to_vec(),
         Kind::ShareStorage(request) => {
             share_storage::answer(joined, request).await?.encode_to_vec()
         }

@@ -24,6 +24,7 @@ mod file_use;
 mod files;
 mod forwarding;
 pub mod health;
+mod hosts;
 mod http;
 mod jobs;
 mod maintenance;
@@ -32,6 +33,7 @@ pub mod monitoring;
 pub mod moving_volumes;
 mod names;
 mod nodes;
+mod old_homes;
 pub mod overlaps;
 mod passwords;
 mod peer_responder;
@@ -73,6 +75,7 @@ pub use share_storage::observation::monitor_shares;
 pub use share_storage::watch::LimitWatch;
 pub use socket::{AdminSocket, ServeError, serve};
 pub use state_view::{PreJoinState, format_timestamp};
+pub use users::is_administrators;
 
 /// The service's messages and stubs, generated from `proto/holdfast/admin.proto`.
 #[allow(clippy::too_many_lines, reason = "generated")]

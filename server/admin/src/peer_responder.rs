@@ -59,6 +59,7 @@ pub(crate) fn report(joined: &JoinedNode) -> Serving {
     report.troubles.extend(joined.http_troubles.all());
     let lost = contacts::voters_in_state(joined, State::Lost);
     report.lost_voters = lost.iter().map(|node| node.0).collect();
+    report.refused_nodes = joined.view.refused_nodes().iter().map(|node| node.0).collect();
     let maintenance = joined.maintenance.get(joined.node.clock.boot());
     report.maintenance = maintenance.map(|it| it.encode_to_vec());
     let conditions = joined.limits.conditions();

@@ -1,5 +1,7 @@
 //! The admin service: validates requests, submits commands to the cluster, and reports the outcome.
 
+mod access_lists;
+mod accounts;
 mod auditing;
 mod limits;
 mod settings_files;
@@ -41,11 +43,11 @@ use super::refusals::{
     read_error_status, refusal_status, share_removal_status, submit_error_status,
 };
 use super::status::{status_after_join, status_before_join};
-use super::{acl, console, drill, privileges};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, moving_volumes, nodes, pb,
     sessions, share_access, users,
 };
+use super::{console, drill, privileges};
 use crate::forwarding::on_server_of;
 use crate::pb::forwarded_request::Kind;
 use crate::share_revision;
@@ -255,17 +257,7 @@ impl Admin for AdminService {
     }
 
     async fn change_group(&self, request: Request<pb::ChangeGroupRequest>) -> Reply<pb::Done> {
-        self.catch_up().await?;
-        let pb::ChangeGroupRequest { group, added, removed } = request.into_inner();
-        let state = self.cluster()?.state();
-        self.ensure_exists(state.group_by_name(&group).is_some(), &format!("group \"{group}\""))
-            .await?;
-        for user in added.iter().chain(&removed) {
-            let exists = state.user_by_name(user).is_some();
-            self.ensure_exists(exists, &format!("user \"{user}\"")).await?;
-        }
-        let subject = format!("group \"{group}\"");
-        self.submit(ClusterCommand::ChangeMembers { group, added, removed }, &subject).await
+        self.change_group_members(request.into_inner()).await
     }
 
     async fn put_share(&self, request: Request<pb::PutShareRequest>) -> Reply<pb::PutShareReply> {
@@ -644,27 +636,28 @@ impl Admin for AdminService {
     }
 
     async fn edit_acl(&self, request: Request<pb::EditAclRequest>) -> Reply<pb::FileAcl> {
-        self.catch_up().await?;
-        let pb::EditAclRequest { path, change } = request.into_inner();
-        if let Some(change) = change {
-            let action =
-                AdminAction::new("change acl", path.clone()).change(acl::describe_change(&change));
-            let edit = pb::EditAclRequest { path: path.clone(), change: Some(change) };
-            self.audited(action, on_server_of::<pb::Done>(self, &path, Kind::Acl(edit))).await?;
-        }
-        let show = pb::EditAclRequest { path: path.clone(), change: None };
-        on_server_of(self, &path, Kind::Acl(show)).await.map(Response::new)
+        self.show_or_change_acl(request.into_inner()).await
     }
 
     async fn propagate_acl(
         &self,
         request: Request<pb::PropagateAclRequest>,
     ) -> Reply<pb::PropagateAclReply> {
-        let action = AdminAction::new("propagate acl", request.get_ref().path.clone());
-        let kind = Kind::PropagateAcl(request.get_ref().clone());
-        self.audited(action, on_server_of(self, &request.get_ref().path, kind))
-            .await
-            .map(Response::new)
+        self.propagate(request.get_ref(), Kind::PropagateAcl, "whole lists").await
+    }
+
+    async fn pass_on_acl(
+        &self,
+        request: Request<pb::PropagateAclRequest>,
+    ) -> Reply<pb::PropagateAclReply> {
+        self.propagate(request.get_ref(), Kind::PassOnAcl, "inherited entries").await
+    }
+
+    async fn find_old_homes(
+        &self,
+        request: Request<pb::FindOldHomesRequest>,
+    ) -> Reply<pb::OldHomes> {
+        self.search_homes(request.into_inner().users).await
     }
 
     async fn add_console_token(

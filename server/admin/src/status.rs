@@ -124,6 +124,7 @@ pub(super) async fn status_after_join(
     let mut status = build_status(joined, leader, &reports, fence_log);
     mark_unknown(&mut status.nodes, &unresponsive);
     add_contacts(&mut status, &contacts, &reports, now, node.clock.wall());
+    mark_refused(&mut status.nodes, &view.refused_nodes(), &reports);
     add_maintenance(&mut status, &reports, joined.maintenance.get(now));
     add_share_conditions(&mut status, &reports);
     refresh_local_volumes(&mut status, node);
@@ -239,6 +240,18 @@ fn mark_unknown(nodes: &mut [pb::Node], unresponsive: &[NodeId]) {
             node.set_standing(Standing::Unknown);
             node.detail = "it does not answer".to_owned();
         }
+    }
+}
+
+/// A refused node ends at the first refusal, so only one member may know of it.
+fn mark_refused(
+    nodes: &mut [pb::Node],
+    refused_here: &[NodeId],
+    reports: &BTreeMap<NodeId, Serving>,
+) {
+    for node in nodes.iter_mut().filter(|node| node.contact_state() != Some(State::Reached)) {
+        node.is_refused = refused_here.contains(&NodeId(node.id))
+            || reports.values().any(|report| report.refused_nodes.contains(&node.id));
     }
 }
 

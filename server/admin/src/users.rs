@@ -6,6 +6,7 @@ use holdfast_auth::{GroupIndex, cluster_sid, groups_of_user, sid_of_group, sid_o
 use holdfast_cluster::command::{ClusterCommand, KerberosKeys, ShareEntry, UserSettings};
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
 use holdfast_proto::types::{Guid, Sid};
+use holdfast_rpc::principals::built_in_sid;
 use tonic::Status;
 
 use super::names::check_user_name;
@@ -48,6 +49,39 @@ pub(super) fn merge_settings(
         }
     }
     Ok(settings)
+}
+
+/// True for the name and the SID of the built-in group of administrators.
+pub fn is_administrators(group: &str) -> bool {
+    built_in_sid(Guid::ZERO, group).or_else(|| group.parse().ok()) == Some(Sid::administrators())
+}
+
+/// The commands that change who is an administrator. Users hold that membership among the SIDs of their settings.
+pub(super) fn change_administrators(
+    state: &ClusterState,
+    added: &[String],
+    removed: &[String],
+) -> Vec<ClusterCommand> {
+    let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
+    let changes =
+        added.iter().map(|name| (name, true)).chain(removed.iter().map(|name| (name, false)));
+    let changes =
+        changes.filter_map(|(name, is_member)| Some((state.user_by_name(name)?, is_member)));
+    // Of two changes of one user, the removal counts.
+    let by_user: BTreeMap<u32, _> = changes.map(|change| (change.0.rid, change)).collect();
+    let mut commands = Vec::new();
+    for (user, is_member) in by_user.into_values() {
+        let mut settings = user.settings.clone();
+        if settings.groups.contains(&Sid::administrators()) == is_member {
+            continue;
+        }
+        settings.groups.retain(|group| *group != Sid::administrators());
+        settings.groups.extend(is_member.then(Sid::administrators));
+        // The log accepts groups only for a user whose SID is set.
+        settings.sid = Some(sid_of_user(cluster_id, user));
+        commands.push(ClusterCommand::PutUser { settings, replace: true });
+    }
+    commands
 }
 
 /// All SIDs of the user or group of the cluster that has `sid`, which comes first. Any other SID stands for itself.
@@ -196,6 +230,9 @@ fn parse_user_sid(text: &str) -> Result<Sid, Status> {
 
 /// Parses the SID of a group: of a domain or machine, of Unix, or a built-in one.
 fn parse_group_sid(text: &str) -> Result<Sid, Status> {
+    if is_administrators(text) {
+        return Ok(Sid::administrators());
+    }
     let sid = parse_sid(text)?;
     match (sid.authority, &sid.sub_authorities[..]) {
         (5, [21, _, _, _, _] | [32, _]) | (22, [2, _]) => Ok(sid),

@@ -5,6 +5,8 @@ use holdfast_node::volume::Volume;
 use holdfast_proto::types::VolumeId;
 use tonic::Status;
 
+use crate::hosts::describe_logged_host;
+
 /// The volume, or else where to run a command that needs it.
 pub(super) fn mounted_volume(node: &Node, id: VolumeId) -> Result<Volume, Status> {
     node.volume(id).ok_or_else(|| {
@@ -13,8 +15,9 @@ pub(super) fn mounted_volume(node: &Node, id: VolumeId) -> Result<Volume, Status
         Status::failed_precondition(match (state.moving_volume(id), state.volume_server(id)) {
             (_, Some(server)) => {
                 format!(
-                    "node {} has volume {number} now: run the command on its host",
-                    server.node.0
+                    "node {} has volume {number} now: run the command on {}",
+                    server.node.0,
+                    describe_logged_host(&state, server.node)
                 )
             }
             (Some(_), None) => format!("no node serves volume {number} now: see `holdfast status`"),

@@ -250,7 +250,7 @@ fn choose_volume<'v>(
         ),
         (None, ClusterUse::Drill { .. }) => {
             let remedy = match status.moving_volumes.iter().find_map(|it| it.standbys().next()) {
-                Some(standby) => format!("Run it on the host of node {standby}"),
+                Some(standby) => format!("Run it on {}", status.describe_host(standby)),
                 None => {
                     let problems = status.moving_volumes.iter().map(|it| it.problem.as_str());
                     problems.collect::<Vec<_>>().join(" ")

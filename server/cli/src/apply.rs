@@ -14,6 +14,7 @@ use holdfast_terminal::{CommandResult, block_on};
 
 use crate::cluster::settings::{error_in_file, format_step, is_change};
 use crate::share::{limits, overlap};
+use crate::user::old_homes;
 
 pub const LONG_ABOUT: &str = "Make users, groups, shares, their rights and floating addresses match a file.\n\n\
     The command shows the differences, and asks. It then makes all changes in one step, or none. What the file does not name \
@@ -86,11 +87,13 @@ pub fn run(arguments: &ApplyArguments) -> CommandResult {
             return print_success(format_args!("{changes} would be made."));
         }
         confirm(&format!("{changes} to make."), *yes)?;
+        let new_users = old_homes::added_users(&steps);
         match client.apply_settings(pb::ApplySettingsRequest { confirmed: steps, ..request }).await
         {
             Ok(_) => {
                 limits::report(&mut client, node, None).await;
                 overlap::warn(&mut client, None).await;
+                old_homes::warn(&mut client, &new_users).await;
                 print_success(format_args!("{changes} made."))
             }
             Err(AdminError::OutcomeUnknown(reason)) => {

@@ -1,9 +1,9 @@
 //! `holdfast group`: manages groups of the cluster's users.
 
-use anyhow::anyhow;
+use anyhow::ensure;
 use clap::Subcommand;
-use holdfast_admin::pb;
-use holdfast_proto::types::FoldedName;
+use holdfast_admin::{AdminClient, is_administrators, pb};
+use holdfast_proto::types::{FoldedName, Sid};
 use holdfast_terminal::listing::{ListFormat, TableColumns};
 use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use holdfast_terminal::{CommandResult, block_on};
@@ -39,7 +39,7 @@ pub enum GroupCommand {
     /// List the users in a group, or change who is in it. A change applies from a user's next logon
     #[command(after_help = "Example:\n  holdfast group members staff --add jane --remove joe")]
     Members {
-        /// Name of the group
+        /// Name of the group, or Administrators
         name: String,
         /// User to add. Can be given several times
         #[arg(long, value_name = "USER")]
@@ -76,18 +76,28 @@ pub fn run(command: GroupCommand) -> CommandResult {
                     let group = name.clone();
                     client.change_group(pb::ChangeGroupRequest { group, added, removed }).await?;
                 }
-                let requested = FoldedName::new(&name);
-                let mut groups = client.groups().await?.into_iter();
-                let group = groups.find(|group| FoldedName::new(&group.name) == requested);
-                let group = group.ok_or_else(|| {
-                    anyhow!("there is no group \"{name}\"; `holdfast group list` lists them")
-                })?;
+                let members = members_of(&mut client, &name).await?;
                 let columns: TableColumns<'_, String> = &[("NAME", String::clone)];
-                format.print(&group.members, |name| name.as_str().into(), columns, String::clone);
+                format.print(&members, |name| name.as_str().into(), columns, String::clone);
                 Ok(())
             }
         }
     })
+}
+
+async fn members_of(client: &mut AdminClient, name: &str) -> anyhow::Result<Vec<String>> {
+    let requested = FoldedName::new(name);
+    let mut groups = client.groups().await?.into_iter();
+    if let Some(group) = groups.find(|group| FoldedName::new(&group.name) == requested) {
+        return Ok(group.members);
+    }
+    ensure!(
+        is_administrators(name),
+        "there is no group \"{name}\"; `holdfast group list` lists them"
+    );
+    let sid = Sid::administrators().to_string();
+    let users = client.users().await?.into_iter();
+    Ok(users.filter(|user| user.groups.contains(&sid)).map(|user| user.name).collect())
 }
 
 const COLUMNS: TableColumns<'static, pb::Group> = &[

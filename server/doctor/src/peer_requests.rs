@@ -306,6 +306,7 @@ pub fn serving_report(node: &Node) -> pb::Serving {
         program: build_info::VERSION.to_owned(),
         commit: build_info::commit().to_owned(),
         lost_voters: Vec::new(),
+        refused_nodes: Vec::new(),
         volumes: volumes.filter(|id| node.storage_health.serves(*id)).map(condition).collect(),
         lacks_storage: node.storage_health.is_down(now),
         awaited_clients: stop.awaited_clients,

@@ -51,7 +51,7 @@ fn scrub_and_record(
     let volume = moving_volumes(config).into_iter().find(|volume| volume.id == id);
     let volume = volume.with_context(|| format!("this host has no device of a volume {id}"))?;
     let epoch = served_epoch(config, &status, id).with_context(|| {
-        format!("this host does not serve volume {id}: run this on the owner, which `holdfast volume list` shows")
+        format!("this host does not serve volume {id}: run this on {}", status.describe_server(id))
     })?;
     if scrub::has_checksums(&volume)? != Some(true) {
         bail!("volume {id} is not on btrfs, so no checksum says which of its blocks are right");

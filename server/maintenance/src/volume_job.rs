@@ -48,7 +48,10 @@ impl ServedVolume {
         let path = config.volumes.get(&VolumeId(id));
         let path = path.with_context(|| format!("this host has no volume {id}"))?;
         let epoch = served_epoch(config, status, id).with_context(|| {
-            format!("this host does not serve volume {id}: run this on the owner, which `holdfast volume list` shows")
+            format!(
+                "this host does not serve volume {id}: run this on {}",
+                status.describe_server(id)
+            )
         })?;
         let id_file = VolumeIdFile::read(path).map_err(|error| with_path(path, &error))?;
         if id_file.is_none_or(|file| file.cluster.0[..] != status.cluster_id[..]) {

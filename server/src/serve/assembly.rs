@@ -601,6 +601,10 @@ impl NodeView for LocalNodeView {
         self.node.service.is_draining()
     }
 
+    fn refused_nodes(&self) -> Vec<NodeId> {
+        self.raft_node.refused_nodes()
+    }
+
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {
         match self.raft_node.node_lease().is_connected() {
             true => Vec::new(),

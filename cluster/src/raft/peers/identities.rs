@@ -9,7 +9,7 @@
 //! The identity that belongs to an id never changes: a node that has lost its data directory comes back under a new id.
 //! A node also needs a new id if its directory is older than what the node has acknowledged ([`super::log_ends`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -79,6 +79,8 @@ pub struct PeerIdentities {
     /// The part of `log_ends` that is in the store.
     saved_log_ends: Mutex<Vec<pb::LogEnd>>,
     rejection: watch::Sender<Option<String>>,
+    /// The nodes whose last handshake showed a data directory that must not take part.
+    refused_nodes: parking_lot::Mutex<BTreeSet<NodeId>>,
 }
 
 impl PeerIdentities {
@@ -88,7 +90,15 @@ impl PeerIdentities {
         let directory_ids = Mutex::default();
         let log_ends = AcknowledgedLogEnds::default();
         let saved_log_ends = Mutex::default();
-        Arc::new(PeerIdentities { kv, replica, directory_ids, log_ends, saved_log_ends, rejection })
+        Arc::new(PeerIdentities {
+            kv,
+            replica,
+            directory_ids,
+            log_ends,
+            saved_log_ends,
+            rejection,
+            refused_nodes: parking_lot::Mutex::default(),
+        })
     }
 
     /// Checks what a node sent in a handshake, and stores it if nothing is known yet.
@@ -120,10 +130,12 @@ impl PeerIdentities {
             logged.or(stored).is_some_and(|expected| expected != directory_id);
         if has_other_directory {
             sometimes!("turned_away_without_its_folder");
+            self.refused_nodes.lock().insert(NodeId(node));
             return Err(PeerIdentityError::LostDirectory(node));
         }
         if log.is_some_and(|log| !self.log_ends.admit(node, log)) {
             sometimes!("turned_away_with_an_older_folder");
+            self.refused_nodes.lock().insert(NodeId(node));
             return Err(PeerIdentityError::OutdatedDirectory(node));
         }
         if stored.is_none() {
@@ -132,7 +144,13 @@ impl PeerIdentities {
                 .map_err(|error| PeerIdentityError::Store(node, error))?;
         }
         directory_ids.insert(node, directory_id);
+        self.refused_nodes.lock().remove(&NodeId(node));
         Ok(())
+    }
+
+    /// The nodes that this process has refused for their data directories, for administrators.
+    pub fn refused_nodes(&self) -> Vec<NodeId> {
+        self.refused_nodes.lock().iter().copied().collect()
     }
 
     /// Why a node that was removed must not take part.

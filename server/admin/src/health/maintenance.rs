@@ -7,7 +7,7 @@ use crate::pb;
 
 pub(super) fn problems(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
     let failing = status.notifiers().filter(|(_, notifier)| !notifier.failure.is_empty());
-    let failing = failing.map(|(node, notifier)| failed_delivery(node, &notifier.failure));
+    let failing = failing.map(|(node, notifier)| failed_delivery(status, node, &notifier.failure));
     let backups = status.latest_backups().flat_map(|backup| super::backup::problems(backup, now));
     let reports = status.nodes.iter().filter_map(pb::Node::running_maintenance);
     let restores = reports.flat_map(|report| &report.restore_failures);
@@ -28,15 +28,16 @@ fn untidied_restores(volume: u64, failure: &str) -> Problem {
     }
 }
 
-fn failed_delivery(node: u64, failure: &str) -> Problem {
+fn failed_delivery(status: &pb::StatusReply, node: u64, failure: &str) -> Problem {
     Problem {
         topic: Topic::Notifications(node),
         urgency: Urgency::Risk,
         finding: format!("notifications of node {node} fail: {failure}"),
         advice: format!(
-            "The host of node {node} cannot send notifications: {} Correct that, and run `holdfast maintenance \
-             test-notification` there.",
-            with_full_stop(failure)
+            "Node {node} cannot send notifications: {} Correct that, and run `holdfast maintenance \
+             test-notification` on {}.",
+            with_full_stop(failure),
+            status.describe_host(node)
         ),
     }
 }

@@ -17,6 +17,8 @@ use crate::moving_volumes::{cause_of, state};
 use crate::pb::{self, node::Standing};
 
 const RESUMES_AUTOMATICALLY: &str = "The node continues automatically once that is fixed.";
+const LAST_RESORT: &str =
+    "Only if most nodes are lost for good, read `holdfast cluster recover --help`.";
 
 /// Why the node serves no clients, or has no quorum. None if it does its work.
 pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
@@ -137,13 +139,19 @@ pub(super) fn missing_quorum(status: &pb::StatusReply) -> Option<Problem> {
     let advice = if status.incarnation == 0 && !status.arbiter {
         format!(
             "Node {node} has not joined the cluster, because it finds no quorum. Start more than half of the nodes. \
-             If they run, `journalctl -u holdfast` shows why they are not reached."
+             If they run, `journalctl -u holdfast` shows why they are not reached. {LAST_RESORT}"
         )
     } else if voters.reached < voters.quorum() {
         let nodes = if unreached.len() == 1 { "node" } else { "nodes" };
+        let refused = status.nodes.iter().filter(|other| other.is_refused);
+        let refused: String = refused
+            .map(|other| {
+                format!(" Node {} cannot return with its present data directory.", other.id)
+            })
+            .collect();
         format!(
             "Node {node} has no quorum, because it does not reach {nodes} {list}. Start the missing {nodes}, or repair \
-             the network."
+             the network.{refused} {LAST_RESORT}"
         )
     } else {
         format!(
@@ -171,7 +179,8 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems.extend(volumes::problems(status));
     problems.extend(super::shares::problems(status));
     problems.extend(maintenance::problems(status, now));
-    problems.extend(reported_troubles(status).map(|(node, trouble)| reported(node, trouble)));
+    problems
+        .extend(reported_troubles(status).map(|(node, trouble)| reported(status, node, trouble)));
     problems.extend(status.fencing_failures.iter().map(failed_fence));
     let unassigned = status.addresses.iter().filter(|address| address.node == 0);
     problems.extend(unassigned.map(|pb::Address { address, .. }| Problem {
@@ -345,6 +354,9 @@ fn node_out_of_service(node: &pb::Node) -> Option<Problem> {
         ),
         Standing::Live if node.withdrawn => problem("is drained", drained_advice(id)),
         _ if !is_absent(node) => None,
+        standing if node.is_refused && standing != Standing::Suspected => {
+            Some(voters::refused(node))
+        }
         Standing::Suspected => problem(
             "does not answer, and its files are blocked",
             format!(
@@ -362,7 +374,8 @@ fn node_out_of_service(node: &pb::Node) -> Option<Problem> {
         _ => problem(
             "does not run",
             format!(
-                "Node {id} ({}) is not running. Start its host, or run `systemctl start holdfast` there.",
+                "Node {id} ({}) is not running. Start its host, or run `systemctl start holdfast` there. If it ends \
+                 again, `journalctl -u holdfast` says why.",
                 node.name
             ),
         ),
@@ -370,12 +383,13 @@ fn node_out_of_service(node: &pb::Node) -> Option<Problem> {
 }
 
 /// A problem that a node reports about itself.
-fn reported(node: u64, trouble: &str) -> Problem {
+fn reported(status: &pb::StatusReply, node: u64, trouble: &str) -> Problem {
     let finding = format!("node {node}: {trouble}");
     let cause = trouble.strip_prefix(FENCE_TROUBLE_PREFIX).unwrap_or(trouble);
     let mut advice = format!("Node {node} reports: {}", with_full_stop(cause));
     if !cause.starts_with(missing::WARNING_PREFIX) && !HttpTroubles::includes(cause) {
-        advice += " Run `holdfast doctor` on its host for the remedy.";
+        advice +=
+            &format!(" For the remedy, run `holdfast doctor` on {}.", status.describe_host(node));
     }
     Problem { topic: Topic::Trouble(node), urgency: Urgency::Risk, finding, advice }
 }

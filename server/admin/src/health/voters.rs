@@ -93,7 +93,14 @@ impl QuorumMargin {
         format!("{} of {} reached; {}", self.reached, self.voters, self.consequence())
     }
 
+    fn has_quorum(&self) -> bool {
+        self.reached > self.voters / 2
+    }
+
     fn consequence(&self) -> String {
+        if !self.has_quorum() {
+            return format!("a quorum takes {}", self.voters / 2 + 1);
+        }
         match (self.tolerable_losses, self.exhausted_since) {
             (0, Some(time)) => {
                 format!("no further loss can be borne since {}", format_timestamp(time))
@@ -121,7 +128,26 @@ pub(super) fn problems(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems
 }
 
+/// A member that every start would end again.
+pub(super) fn refused(node: &pb::Node) -> Problem {
+    let id = node.id;
+    Problem {
+        topic: Topic::Node(id),
+        urgency: Urgency::Degradation,
+        finding: format!("node {id} is refused for its data directory"),
+        advice: format!(
+            "Node {id} at {} is refused, because its data directory was made anew or restored from a backup. Starting it \
+             again does not help. Unless you have its latest data directory, replace the node: see `holdfast node replace \
+             --help`.",
+            node.peer_address
+        ),
+    }
+}
+
 fn unreached(status: &pb::StatusReply, node: &pb::Node, now: Duration) -> Option<Problem> {
+    if node.is_refused {
+        return Some(refused(node));
+    }
     let id = node.id;
     let (finding, cause, remedy) = match (node.contact_state()?, node.is_arbiter()) {
         // The lease of a live server is evidence as well.
@@ -143,7 +169,8 @@ fn unreached(status: &pb::StatusReply, node: &pb::Node, now: Duration) -> Option
         ),
     };
     let contact = node.contact_problem(now)?;
-    let is_last_margin = QuorumMargin::of(status).is_some_and(|it| it.tolerable_losses == 0);
+    let is_last_margin = QuorumMargin::of(status)
+        .is_some_and(|margin| margin.has_quorum() && margin.tolerable_losses == 0);
     let risk = if is_last_margin { " The loss of one more node may stop the cluster." } else { "" };
     let advice = format!("{cause}: {contact}.{risk} {remedy}");
     Some(Problem { topic: Topic::Node(id), urgency: Urgency::Degradation, finding, advice })
@@ -157,6 +184,10 @@ pub fn examine_voters(status: &pb::StatusReply, now: Duration) -> Vec<DoctorFind
     let finding = DoctorFinding::ok("voters", margin.summary());
     findings.push(match margin {
         QuorumMargin { tolerable_losses: 1.., .. } => finding,
+        _ if !margin.has_quorum() => finding.warn(
+            "the cluster has no quorum, and serves nobody",
+            "bring back the voters that `holdfast status` names",
+        ),
         QuorumMargin { voters: ..3, .. } => finding.warn(
             "with fewer than three voters, the cluster stops whenever one of them does",
             "for a cluster that survives the loss of a host, add nodes or an arbiter",

@@ -56,6 +56,8 @@ pub trait NodeView: Send + Sync {
     fn is_serving(&self) -> bool;
     /// True while an administrator has withdrawn the node from service.
     fn is_withdrawn(&self) -> bool;
+    /// The nodes that this one has refused because their data directories are new or outdated.
+    fn refused_nodes(&self) -> Vec<NodeId>;
     /// Without a quorum: the unreachable members, each with the reason. Otherwise empty.
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)>;
     /// Sends a request of an examination to any other member, also to an arbiter. Returns the reply and the newest version

@@ -13,6 +13,7 @@ use holdfast_vfs::{DirectoryQuota, QuotaError, VfsError, VolumePath};
 use super::directory::is_missing;
 use super::orders::{directory_of, wanted_limits};
 use super::watch::VolumeWatch;
+use crate::hosts::describe_logged_host;
 use crate::pb::{self, share_condition::Kind};
 use crate::service::JoinedNode;
 
@@ -173,8 +174,12 @@ impl Observer<'_> {
             "files are being counted for a quota".to_owned()
         } else if !self.joined.limits.has_service(now) {
             format!(
-                "{cause}, and no maintenance service runs on the host of node {node}. Start holdfast-maintenance.service \
-                 there, or run `holdfast maintenance reconcile` as root"
+                "{cause}, and no maintenance service runs on {}. Start holdfast-maintenance.service \
+                 there, or run `holdfast maintenance reconcile` as root",
+                describe_logged_host(
+                    &self.joined.cluster.state(),
+                    self.joined.cluster.incarnation().node
+                )
             )
         } else if self.watch.failure.is_empty() {
             format!("{cause}. The maintenance service of node {node} is about to correct that")

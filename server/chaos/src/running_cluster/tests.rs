@@ -62,6 +62,10 @@ impl NodeView for LeaderView {
         false
     }
 
+    fn refused_nodes(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {
         Vec::new()
     }

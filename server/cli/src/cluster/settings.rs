@@ -12,6 +12,8 @@ use holdfast_terminal::CommandResult;
 use holdfast_terminal::confirmation::confirm;
 use holdfast_terminal::node_selector::{NodeSelector, print_success};
 
+use crate::user::old_homes;
+
 pub const EXPORT_HELP: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \
     `holdfast cluster import` reads it.\n\n\
@@ -93,6 +95,7 @@ pub async fn import(arguments: ImportSettingsArguments) -> CommandResult {
     client.import_settings(request).await?;
     crate::share::limits::report(&mut client, &node, None).await;
     crate::share::overlap::warn(&mut client, None).await;
+    old_homes::warn(&mut client, &old_homes::added_users(&steps)).await;
     print_success(format_args!("{changes} changes are made."))
 }
 

@@ -113,16 +113,11 @@ async fn explain_empty_list(
     if !user.is_empty() && !user.contains('\\') && !is_known(&users, user) {
         return Ok(format!("there is no user \"{user}\"; `holdfast user list` lists them"));
     }
-    let shares: Vec<String> = client.shares().await?.into_iter().map(|share| share.name).collect();
-    let share = paths.first().map(|path| paths::share_component(path));
-    Ok(match share {
-        None => "no share leads there; `holdfast share list` lists them".to_owned(),
-        Some("") => "nothing is open".to_owned(),
-        Some(share) if !is_known(&shares, share) => {
-            format!("there is no share \"{share}\"; `holdfast share list` lists them")
-        }
-        Some(_) => "nothing is open there".to_owned(),
-    })
+    if let Some(reason) = paths::explain_missing_share(client, paths).await? {
+        return Ok(reason);
+    }
+    let is_everywhere = paths.first().is_some_and(String::is_empty);
+    Ok(if is_everywhere { "nothing is open" } else { "nothing is open there" }.to_owned())
 }
 
 /// Closes an open file by its number, or everything that is open at a path, but not below it.

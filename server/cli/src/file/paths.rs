@@ -71,6 +71,24 @@ pub async fn resolve_paths(
     Ok(to_share_paths(path, &client.shares().await?, &node.volumes()?))
 }
 
+/// Says that the result of [`resolve_paths`] leads into no share. None if it does, or stands for all shares.
+pub async fn explain_missing_share(
+    client: &mut AdminClient,
+    paths: &[String],
+) -> anyhow::Result<Option<String>> {
+    let shares = client.shares().await?;
+    let exists =
+        |name| shares.iter().any(|share| FoldedName::new(&share.name) == FoldedName::new(name));
+    let reason = match paths.first().map(|path| share_component(path)) {
+        None => "no share leads there".to_owned(),
+        Some(share) if !share.is_empty() && !exists(share) => {
+            format!("there is no share \"{share}\"")
+        }
+        Some(_) => return Ok(None),
+    };
+    Ok(Some(format!("{reason}; `holdfast share list` lists them")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

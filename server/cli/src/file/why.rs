@@ -1,5 +1,6 @@
 //! `holdfast file why`: explains why a file keeps clients waiting.
 
+use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_system::input::printable;
@@ -9,7 +10,7 @@ use holdfast_terminal::node_selector::NodeSelector;
 use serde_json::{Value, json};
 
 use super::format::{format_access, format_serving_node, open_file_json};
-use super::paths::resolve_paths;
+use super::paths::{explain_missing_share, resolve_paths};
 
 /// Which file to explain.
 #[derive(Args)]
@@ -27,8 +28,12 @@ pub async fn run(arguments: FileWhyArguments) -> CommandResult {
     let FileWhyArguments { path, json, node } = arguments;
     let mut client = node.connect().await?;
     let mut files = Vec::new();
-    for path in resolve_paths(&mut client, &path, &node).await? {
-        files.extend(client.explain_file(&path).await?);
+    let paths = resolve_paths(&mut client, &path, &node).await?;
+    if let Some(reason) = explain_missing_share(&mut client, &paths).await? {
+        bail!(reason);
+    }
+    for path in &paths {
+        files.extend(client.explain_file(path).await?);
     }
     if json {
         json::print(&json::array(&files, file_use_json));

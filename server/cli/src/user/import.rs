@@ -79,6 +79,7 @@ pub async fn run(arguments: ImportUsersArguments) -> CommandResult {
         });
         fail_on_errors(taken.collect(), "--replace gives them the passwords of the file")?;
     }
+    let new_names: Vec<String> = new.iter().map(|account| account.name.clone()).collect();
     let count = accounts.len();
     let user = |account: SambaAccount| pb::ImportedUser {
         name: account.name,
@@ -86,6 +87,7 @@ pub async fn run(arguments: ImportUsersArguments) -> CommandResult {
         disabled: account.disabled,
     };
     client.import_users(accounts.into_iter().map(user).collect(), replace).await?;
+    super::old_homes::warn(&mut client, &new_names).await;
     skipped.iter().for_each(|account| println!("Left out: {account}"));
     print_success(format_args!("{count} users are imported."))
 }

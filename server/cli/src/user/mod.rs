@@ -1,6 +1,7 @@
 //! `holdfast user`: manages the users who may log on.
 
 pub mod import;
+pub(crate) mod old_homes;
 
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
@@ -41,8 +42,7 @@ pub enum UserCommand {
         Without options, this shows both. --group changes only the groups, and --sid only the SID.\n\n\
         Every user has a SID of this cluster. Access control lists that Samba or Windows wrote contain other SIDs. \
         Give each user the SID that the user had there. `pdbedit -v` and `wbinfo -n` show it.\n\n\
-        --group S-1-5-32-544 makes the user an administrator. Access control lists often allow administrators \
-        everything. They can also list and close open files with `net rpc file`.\n\n\
+        Administrators are in the group S-1-5-32-544. `holdfast group members Administrators` changes only that.\n\n\
         A change applies from the next logon. After it, clients cannot get back files that they opened persistently \
         before."
     )]
@@ -246,7 +246,11 @@ async fn put_with_password(
     }
     let mut client = node.connect().await?;
     let password = password::read_new(name)?;
-    Ok(client.put_user(put, name, &password, sids).await?)
+    client.put_user(put, name, &password, sids).await?;
+    if put == pb::Put::Add {
+        old_homes::warn(&mut client, &[name.to_owned()]).await;
+    }
+    Ok(())
 }
 
 async fn show_or_change_sids(name: &str, change: SidChange, node: &NodeSelector) -> CommandResult {

@@ -51,6 +51,21 @@ pub fn descriptor_for_new_file(
     Ok(SecurityDescriptor { dacl: AclField::List(Acl::new(aces)), ..new })
 }
 
+/// The entries that a directory with the descriptor `parent` passes on to an existing child, marked as inherited.
+pub fn inherited_entries(
+    parent: &SecurityDescriptor,
+    child: &SecurityDescriptor,
+    is_directory: bool,
+) -> Vec<Ace> {
+    let child = NewChild {
+        owner: child.owner.clone().unwrap_or_else(Sid::administrators),
+        group: child.group.clone().unwrap_or_else(Sid::administrators),
+        is_directory,
+        inherited_flag: AceFlags::INHERITED,
+    };
+    parent.dacl.list().map(|acl| child.inherited_aces(acl)).unwrap_or_default()
+}
+
 /// Makes a directory that passes nothing on to this kind of child pass on full access for the creator, and `everyone`.
 pub fn add_fallback_inheritance(
     parent: &mut SecurityDescriptor,

@@ -23,7 +23,7 @@ use holdfast_proto::wire::DecodeError;
 pub use change::{InvalidOwnerError, merge_descriptor, select_descriptor_parts};
 pub use check::{granted_access, trustee};
 pub use explain::{AccessRule, deciding_rule};
-pub use inherit::{add_fallback_inheritance, descriptor_for_new_file};
+pub use inherit::{add_fallback_inheritance, descriptor_for_new_file, inherited_entries};
 pub use share::{SHARE_CHANGE, SHARE_READ, granted_by_share};
 pub use token::{AccessToken, privilege_grants};
 

@@ -206,7 +206,10 @@ pub const HARMLESS: &[(&str, &str)] = &[
         "guest ok, guest account, map to guest, null passwords",
         "there are no guests: add a user for them",
     ),
-    ("admin users", "make them administrators with `holdfast user sid NAME --group S-1-5-32-544`"),
+    (
+        "admin users",
+        "make them administrators with `holdfast group members Administrators --add NAME`",
+    ),
     (
         "server signing",
         "unsigned requests are refused: set accept_unsigned on the shares of devices that cannot sign",

@@ -1,11 +1,11 @@
 //! `holdfast acl`: the access control list of a file or directory.
 
-use std::time::Duration;
+mod propagation;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::{Args, Subcommand};
+use holdfast_admin::access_name;
 use holdfast_admin::pb::{self, acl_change::Base};
-use holdfast_admin::{AdminClient, access_name};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
 use holdfast_proto::types::security_descriptor::AceFlags;
@@ -14,11 +14,8 @@ use holdfast_terminal::listing::{ListFormat, TableColumns};
 use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use holdfast_terminal::{CommandResult, block_on, json};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use crate::file::paths;
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Commands for access control lists.
 #[derive(Subcommand)]
@@ -26,8 +23,11 @@ pub enum AclCommand {
     /// Show the owner and the entries
     Show(AclPath),
     /// Change the owner or entries. An entry replaces those that its user or group had; the others stay
+    ///
+    /// Everything below a directory inherits the change, as on Windows, and keeps its own entries. The command names what
+    /// does not follow: protected lists, files with several hard links, and files that their Unix mode restricts.
     #[command(after_help = "Examples:\n  \
-        holdfast acl set projects/payroll --replace --full Administrators --change accounting --recursive\n  \
+        holdfast acl set projects/payroll --replace --full Administrators --change accounting\n  \
         holdfast acl set projects/plan.odt --read joe --remove Everyone")]
     Set {
         #[command(flatten)]
@@ -80,9 +80,12 @@ pub struct AclChanges {
     /// Start with the entries that the parent directory passes on
     #[arg(long, conflicts_with = "replace")]
     inherit: bool,
-    /// Also replace the lists of everything below the directory by what they inherit from it. Their owners stay
+    /// Also drop the own entries of everything below the directory, so that it has only what it inherits. The owners stay
     #[arg(long, short = 'R')]
     recursive: bool,
+    /// Pass the list on although it does not change, as after an interruption
+    #[arg(long, conflicts_with = "recursive")]
+    propagate: bool,
 }
 
 impl AclChanges {
@@ -135,45 +138,19 @@ pub fn run(command: AclCommand) -> CommandResult {
                 yes,
             )?;
         }
-        let acl = client.edit_acl(path.clone(), Some(changes.into_request())).await?;
-        if acl.directory && is_recursive {
-            propagate(&mut client, path).await?;
-        } else if acl.directory {
-            eprintln!(
-                "Files that exist below the directory keep their own rights. --recursive replaces those."
-            );
+        let is_repetition = changes.propagate;
+        let change = changes.into_request();
+        let changes_list =
+            change != pb::AclChange { owner: change.owner.clone(), ..Default::default() };
+        let change = (!is_repetition || change != pb::AclChange::default()).then_some(change);
+        let acl = client.edit_acl(path.clone(), change).await?;
+        if acl.directory && (changes_list || is_recursive || is_repetition) {
+            let former_descriptor = acl.former_descriptor.clone();
+            let top = pb::PropagateAclRequest { path, after: None, former_descriptor };
+            propagation::run(&mut client, top, is_recursive).await?;
         }
         print(&acl, &target.format)
     })
-}
-
-async fn propagate(client: &mut AdminClient, path: String) -> CommandResult {
-    let mut requests = vec![pb::PropagateAclRequest { path, after: None }];
-    let mut changed = 0;
-    let mut reported_at = Instant::now();
-    while let Some(request) = requests.pop() {
-        let reply = client.propagate_acl(request.clone()).await;
-        let reply = reply.map_err(|error| {
-            anyhow!(
-                "{error}. Only some lists are replaced: repeat the command with --recursive alone"
-            )
-        })?;
-        changed += reply.changed;
-        requests.extend(
-            reply
-                .subdirectories
-                .into_iter()
-                .map(|path| pb::PropagateAclRequest { path, after: None }),
-        );
-        if reply.after.is_some() {
-            requests.push(pb::PropagateAclRequest { after: reply.after, ..request });
-        }
-        if requests.is_empty() || reported_at.elapsed() > PROGRESS_INTERVAL {
-            eprintln!("Lists replaced below the directory: {changed}");
-            reported_at = Instant::now();
-        }
-    }
-    Ok(())
 }
 
 const COLUMNS: TableColumns<'static, pb::AclEntry> = &[
