@@ -152,8 +152,8 @@ def test_a_first_limit_that_is_exceeded_waits_and_a_full_share_is_reported(node)
     node.command("share", "add", "data")
     store(data / "file", 19)
     said = apply(node, name="data", path="data", size_limit="10MiB")
-    assert "NOT enforced" in said and "holds 19.0 MiB already" in said, said
-    assert "holds 19.0 MiB already" in findings(node) and can_write(data, 2)
+    assert "NOT enforced" in said and "holds 19 MiB already" in said, said
+    assert "holds 19 MiB already" in findings(node) and can_write(data, 2)
 
     assert "is full" in node.attempt("share", "set", "data", "--size-limit", "10MiB").stdout
     assert quota_of(data) == 10 * MIB and 'share "data" is full' in findings(node)
