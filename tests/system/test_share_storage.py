@@ -222,3 +222,11 @@ def test_a_directory_is_created_for_a_command_that_names_only_the_data_directory
     assert "create_directory = true" in apply(node, name="bids", path="b/bids")
     apply(node, name="bids", path="b/bids", create_directory=True)
     assert (node.volume / "b/bids").is_dir()
+
+
+def test_a_new_share_stays_within_the_snapshots_of_another_program(new_loop_node):
+    node = new_loop_node("btrfs")
+    node.cluster.initialize(settings='snapshots = ".snapshots/*/snapshot"')
+    node.start()
+    node.command("share", "add", "data")
+    assert (node.volume / "data").stat().st_ino != 256

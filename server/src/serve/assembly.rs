@@ -489,6 +489,7 @@ fn joined_node(
         jobs: holdfast_admin::JobTable::default(),
         limits: holdfast_admin::LimitWatch::default(),
         volume_paths: config.volumes.clone(),
+        volumes_with_named_snapshots: config.snapshots.keys().copied().collect(),
         maintenance: LatestMaintenanceReport::load(
             DataDirectory::at(&config.data_directory).maintenance_report(),
         ),

@@ -1,6 +1,6 @@
 //! How the admin service sees its own node and that node's volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,6 +37,8 @@ pub struct JoinedNode {
     pub limits: LimitWatch,
     /// Where this host has each volume.
     pub volume_paths: BTreeMap<VolumeId, PathBuf>,
+    /// The volumes whose configuration names snapshots, which another program may take.
+    pub volumes_with_named_snapshots: BTreeSet<VolumeId>,
 }
 
 /// What the service reports about its own node besides the cluster's state.

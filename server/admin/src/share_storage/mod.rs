@@ -30,7 +30,10 @@ pub(crate) async fn answer(
     let volume = VolumeId(request.volume);
     let work = async {
         match request.kind.ok_or("the node of that volume is too old for this: update it")? {
-            Kind::Prepare(wish) => {
+            Kind::Prepare(mut wish) => {
+                // A snapshot that snapper takes of the volume would lack the files of a subvolume.
+                wish.prefers_subvolume &=
+                    wish.has_new_limit || !joined.volumes_with_named_snapshots.contains(&volume);
                 directory::prepare(&joined.node, volume, joined.volume_paths.get(&volume), wish)
                     .await
             }

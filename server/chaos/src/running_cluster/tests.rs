@@ -151,6 +151,7 @@ impl TestNode {
             jobs: Default::default(),
             limits: Default::default(),
             volume_paths: Default::default(),
+            volumes_with_named_snapshots: Default::default(),
             maintenance: LatestMaintenanceReport::load(scratch.path().join("report")),
         };
         assert!(joined_slot.set(joined).is_ok());
