@@ -132,6 +132,7 @@ pub(crate) async fn a_staged_file_is_complete(vfs: Arc<dyn Vfs>) {
         extended_attributes: vec![("AUTHOR".into(), Bytes::from_static(b"me"))],
         mode: None,
         stable: true,
+        for_quota: false,
         marker: None,
         in_own_directory: false,
     };
