@@ -58,12 +58,12 @@ def access_list(client, name):
     return [sid_text(data[owner:]), sid_text(data[group:]), *entries]
 
 
-def allow(client, name, *allowed):
-    """These alone may do something: pairs of SID and mask."""
+def allow(client, name, *allowed, flags=0):
+    """These alone may do something: pairs of SID and mask. Each entry gets the `flags`."""
     entries = b""
     for sid, mask in allowed:
         who = sid_bytes(sid)
-        entries += struct.pack("<BBHI", 0, 0, 8 + len(who), mask) + who
+        entries += struct.pack("<BBHI", 0, flags, 8 + len(who), mask) + who
     acl = struct.pack("<BBHHH", 2, 0, 8 + len(entries), len(allowed), 0) + entries
     handle = _opened(client, name, WRITE_DAC)
     request = SMB2SetInfoRequest()

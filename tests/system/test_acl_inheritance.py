@@ -5,15 +5,16 @@ import os
 from pathlib import Path
 
 import pytest
+from access_lists import allow
 from holdclient import Client, status_of
 from smbprotocol.exceptions import SMBResponseException
 from smbprotocol.open import CreateDisposition
 
 from .cluster import Cluster, open_cluster
-from .processes import run
 from .share_clients import PASSWORD, SHARE, USER, VOLATILE, open_directory
 
-READ, WRITE = 0x1, 0x2
+READ, WRITE, FULL = 0x1, 0x2, 0x1F01FF
+FILES_AND_DIRECTORIES_INHERIT = 0x3
 STATUS_ACCESS_DENIED = 0xC0000022
 OTHER_ACCOUNT = 4242
 
@@ -122,23 +123,10 @@ def test_a_hard_link_inherits_only_denials(tree):
 
 
 def test_lists_that_mark_no_entry_as_inherited_follow_unless_they_differ(tree):
-    def write_list(path: str, entry: str) -> None:
-        service, *logon = tree.cluster.smbclient(1, "")[1:-2]
-        run(
-            "smbcacls",
-            service,
-            tree.in_share(path),
-            f"--option=smb ports={logon[1]}",
-            *logon[2:],
-            "--numeric",
-            "--set",
-            entry,
-        )
-
-    write_list("", "ACL:S-1-1-0:0/3/0x1f01ff")
+    allow(tree.jane, tree.name, ("S-1-1-0", FULL), flags=FILES_AND_DIRECTORIES_INHERIT)
     tree.create("sub/", "sub/file", "closed")
     assert [entry["flags"] for entry in tree.show("sub/file")["entries"]] == [[]]
-    write_list("closed", "ACL:S-1-5-32-544:0/0/0x1f01ff")
+    allow(tree.jane, tree.in_share("closed"), ("S-1-5-32-544", FULL))
     tree.set("", "--deny", "joe")
     assert not tree.joe_may(READ, "sub/file")
     tree.set("", "--full", "joe")
