@@ -5,6 +5,7 @@ With --pictures DIR it keeps screenshots, as wide as a desktop's screen and as a
 import argparse
 import contextlib
 import http.client
+import json
 import os
 import pathlib
 import re
@@ -58,7 +59,8 @@ def check_guards(cluster, port, token):
 
     viewer = holdfast(cluster, "console", "add-token", "viewer", "--read-only", node=3).strip()
     assert status(viewer) == 200
-    assert status(viewer, '{"drain_node": "2"}') == 403
+    drain = {"change": {"node": {"drain_node": "2"}}, "attempt": {"id": "1", "age_millis": 0, "cursor": ""}}
+    assert status(viewer, json.dumps({"apply": drain})) == 403
     assert status(token, Origin="http://other.example") == 403
     assert status(token, Host="other.example") == 403
     assert status(token, '{"begin_fault": "2"}') == 400

@@ -1,5 +1,8 @@
 //! Who may use a share, as administrators see and change it.
 
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
 use holdfast_auth::{DomainNameCache, GroupIndex, cluster_sid, groups_of_user, sid_of_user};
 use holdfast_cluster::command::{ClusterCommand, ShareEntry};
 use holdfast_cluster::outcome::CommandRefusal;
@@ -7,7 +10,7 @@ use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_node::Node;
 use holdfast_node::access::{AccessToken, granted_by_share, privilege_grants};
 use holdfast_node::server_identity::ServerIdentity;
-use holdfast_proto::types::{AccessMask, FileTime, Sid};
+use holdfast_proto::types::{AccessMask, FileTime, Guid, Sid};
 use holdfast_rpc::{RpcContext, principals};
 use tonic::Status;
 
@@ -21,6 +24,8 @@ pub(super) struct PrincipalResolver<'a> {
     state: &'a ClusterState,
     identity: ServerIdentity,
     domain_names: Option<&'a DomainNameCache>,
+    /// Built at the first use, so that the entries of a share cost one pass over the users.
+    account_names: OnceLock<BTreeMap<Sid, &'a str>>,
 }
 
 impl<'a> PrincipalResolver<'a> {
@@ -31,7 +36,7 @@ impl<'a> PrincipalResolver<'a> {
         let identity = ServerIdentity::from_state(state)
             .ok_or_else(|| Status::unavailable("the cluster is not founded yet"))?;
         let domain_names = state.domain().map(|_| &node.domain_names);
-        Ok(PrincipalResolver { state, identity, domain_names })
+        Ok(PrincipalResolver { state, identity, domain_names, account_names: OnceLock::new() })
     }
 
     /// Asks a domain controller for names and SIDs that the cluster does not know.
@@ -150,11 +155,8 @@ impl<'a> PrincipalResolver<'a> {
     /// The name of a user or group; none if it is unknown.
     pub(super) fn resolve_sid(&self, sid: &Sid) -> Option<String> {
         let cluster_id = self.identity.cluster_id;
-        let mut users = self.state.users();
-        let rid = sid.sub_authorities.last();
-        match users.find(|user| Some(&user.rid) == rid && cluster_sid(cluster_id, user.rid) == *sid)
-        {
-            Some(user) => Some(built_in_names::name_in_rules(&user.settings.name)),
+        match self.account_names.get_or_init(|| names_by_sid(self.state, cluster_id)).get(sid) {
+            Some(name) => Some(built_in_names::name_in_rules(name)),
             None => self.with_context(|facts| {
                 let found = principals::by_sid(facts, sid)?;
                 let is_own = found.domain.name == facts.identity.names.netbios;
@@ -170,6 +172,20 @@ impl<'a> PrincipalResolver<'a> {
             }),
         }
     }
+}
+
+/// The users and groups of the cluster by both of their SIDs. If two have the same SID, the later one in the chain counts.
+fn names_by_sid(state: &ClusterState, cluster_id: Guid) -> BTreeMap<Sid, &str> {
+    let groups = state.groups().flat_map(|group| {
+        let sids = [cluster_sid(cluster_id, group.rid)].into_iter().chain(group.sid.clone());
+        sids.map(|sid| (sid, group.name.as_str()))
+    });
+    let given = state
+        .users()
+        .filter_map(|user| Some((user.settings.sid.clone()?, user.settings.name.as_str())));
+    let own =
+        state.users().map(|user| (cluster_sid(cluster_id, user.rid), user.settings.name.as_str()));
+    groups.chain(given).chain(own).collect()
 }
 
 /// The entries for the names of a request, and the other SIDs of the same accounts, whose entries those replace.

@@ -112,7 +112,12 @@ class Story:
         console.press("Add share")
         console.check_layout("share-form")
         console.review(
-            {"Name": self.share, "Size limit": str(LIMIT_MIB), "Unit": "MiB", "Users and groups": self.group}
+            {
+                "Name": self.share,
+                "Size limit": str(LIMIT_MIB),
+                "Size limit: unit": "MiB",
+                "Users and groups": self.group,
+            }
         )
         console.expect_command(f"holdfast share add {self.share} --size-limit {LIMIT_MIB}MiB")
         console.check_layout("share-preview")

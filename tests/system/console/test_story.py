@@ -57,7 +57,7 @@ class LoopbackStage:
 def test_a_department_a_rename_a_restore_and_a_drain(new_cluster):
     cluster = LoopNode(new_cluster(), "btrfs", IMAGE_BYTES).cluster
     consoles = Consoles(cluster)
-    cluster.add_share()
+    cluster.add_share("--path", "projects", "--create-directory")
     for node in cluster.nodes:
         consoles.start_maintenance(node)
     stage = LoopbackStage(consoles)

@@ -22,6 +22,7 @@ ADMINISTRATION = [
     snapshot("create"),
     {"restore": {"undo": {"volume": 1, "name": "any"}}},
 ]
+OPERATIONS = ("drain_node", "resume_node", "close_file", "close_session")
 OPERATION = {"node": {"resume_node": "1"}}
 
 
@@ -35,10 +36,13 @@ def check_old_rights(viewer, operator) -> None:
         assert [client.status_of(view) for view in OLD_VIEWS] == [200] * len(OLD_VIEWS)
         for request in NEW_VIEWS + [request for change in ADMINISTRATION for request in requests_about(change)]:
             assert client.status_of(request) in (400, 403), request
-    assert operator.call({"resume_node": "1"})["done"]
-    for action in ("drain_node", "resume_node", "close_file", "close_session"):
-        assert viewer.status_of({action: "1"}) == 403
-    assert {viewer.status_of(request) for request in requests_about(OPERATION)} <= {400, 403}
+    if "role" in operator.call("overview"):
+        operator.carry_out(OPERATION)
+        refused = [request for action in OPERATIONS for request in requests_about({"node": {action: "1"}})]
+    else:
+        assert operator.call({"resume_node": "1"})["done"]
+        refused = [{action: "1"} for action in OPERATIONS]
+    assert {viewer.status_of(request) for request in refused} == {403}
 
 
 def test_only_the_new_kind_administers_and_each_change_is_audited(new_cluster):

@@ -7,10 +7,11 @@ import pytest
 from ..processes import run
 from ..share_clients import USER, VOLATILE
 from ..waiting import until
-from .api import Consoles, Refusal
+from .api import Consoles, Refusal, new_attempt
 
 pytestmark = pytest.mark.slow
 
+DRAIN = {"node": {"drain_node": "1"}}
 QUERY = {"filter": "", "page": 0}
 
 
@@ -23,12 +24,14 @@ def test_a_node_is_draining_until_its_clients_are_gone_and_those_cut_off_are_nam
     def row() -> dict:
         return console.call("overview")["nodes"][0]
 
-    assert not console.call({"drain_node": "1"})["done"]
+    attempt = new_attempt()
+    assert console.call({"apply": {"change": DRAIN, "attempt": attempt}})["outcome"] == "running"
     assert row()["cells"][1].startswith("draining")
     until("the client is awaited", lambda: f"Waiting for {USER} at 127.0.0.1" in str(row()["problems"]))
     for node in (1, 2):
         assert "node 1 is draining" in cluster.run(node, "status", "--check").stdout
-    progress = console.carry_out({"node": {"drain_node": "1"}})
+    until("the drain is done", lambda: console.follow(DRAIN, attempt)["outcome"] == "done")
+    progress = console.follow(DRAIN, attempt)
     assert not cluster.listens(1) and row()["cells"][1].startswith("drained")
     assert f"Cut off {USER} at 127.0.0.1" in str(progress["warnings"])
     assert f"Cut off {USER} at 127.0.0.1" in str(row()["problems"])
@@ -41,7 +44,7 @@ def test_without_a_quorum_each_message_names_that_cause(cluster):
     cluster.kill(2)
     cluster.kill(3)
     until("node 1 has no quorum", lambda: "does not reach nodes 2, 3" in console.call("overview")["headline"])
-    for request in ({"drain_node": "1"}, "recall_delegations"):
+    for request in ({"apply": {"change": DRAIN, "attempt": new_attempt()}}, "recall_delegations"):
         with pytest.raises(Refusal, match="503: Node 1 has no quorum, because it does not reach nodes 2, 3"):
             console.call(request)
     with pytest.raises(Refusal, match="503: Node 1 has no quorum"):

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ..share_clients import SHARE, USER
 from .api import Consoles, share
 
-SWITCHES = ("read-only", "hide-unreadable", "unlisted")
+SWITCHES = ("read-only", "hide-unreadable", "accept-unsigned")
 
 
 def test_a_change_from_an_outdated_page_is_refused_and_commands_add_up(cluster):

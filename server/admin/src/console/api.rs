@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tonic::{Request, Status};
 
 use super::accounts::{self, UserQuery};
-use super::changes::{AnyChange, Attempt, NodeChange, Outcome, Progress, number_from_string};
+use super::changes::{AnyChange, Attempt, Progress};
 use super::tables::{self, TableQuery};
 use super::tokens::Role;
 use super::volume_queries::VolumeQuery;
@@ -54,12 +54,6 @@ pub(super) enum ApiRequest {
         change: AnyChange,
         attempt: Attempt,
     },
-
-    // The page of release 0.5 sends these, and may still be open after an update.
-    DrainNode(#[serde(deserialize_with = "number_from_string")] u64),
-    ResumeNode(#[serde(deserialize_with = "number_from_string")] u64),
-    CloseFile(#[serde(deserialize_with = "number_from_string")] u64),
-    CloseSession(#[serde(deserialize_with = "number_from_string")] u64),
 }
 
 /// Who has sent a request.
@@ -74,7 +68,6 @@ impl ApiRequest {
         use ApiRequest::*;
         match self {
             Overview | Shares(_) | Sessions(_) | Files(_) | RecallDelegations => Role::ReadOnly,
-            DrainNode(_) | ResumeNode(_) | CloseFile(_) | CloseSession(_) => Role::Operator,
             Users(_) | Groups(_) | Share(_) | Snapshots | Protection | Volume(_) => {
                 Role::Administrator
             }
@@ -136,18 +129,6 @@ impl ApiRequest {
                     None => Ok(json!(change.get().follow(service, &state, &attempt).await?)),
                 }
             }
-            ApiRequest::DrainNode(id) => {
-                server.apply_for_old_page(NodeChange::DrainNode(id), caller).await
-            }
-            ApiRequest::ResumeNode(id) => {
-                server.apply_for_old_page(NodeChange::ResumeNode(id), caller).await
-            }
-            ApiRequest::CloseFile(id) => {
-                server.apply_for_old_page(NodeChange::CloseFile(id), caller).await
-            }
-            ApiRequest::CloseSession(id) => {
-                server.apply_for_old_page(NodeChange::CloseSession(id), caller).await
-            }
         }
     }
 }
@@ -158,7 +139,6 @@ impl ConsoleServer {
         overview["failovers"] = self.failovers.lock().to_json(HostClock.wall());
         overview["activity"] = self.activity.lock().to_json(HostClock.boot());
         overview["role"] = json!(role);
-        overview["read_only"] = (role == Role::ReadOnly).into();
         Ok(overview)
     }
 
@@ -188,20 +168,6 @@ impl ConsoleServer {
         let work = AuditActor::in_console(&caller.token, caller.address, work);
         self.attempts.run_once(&caller.token, &attempt, work).await
     }
-
-    async fn apply_for_old_page(
-        &self,
-        change: NodeChange,
-        caller: &Caller,
-    ) -> Result<Value, Status> {
-        let progress = self.apply(AnyChange::Node(change), Attempt::default(), caller).await;
-        match progress.outcome {
-            Outcome::Done | Outcome::Running => {
-                Ok(json!({ "done": progress.is_done(), "warning": progress.warnings.join(" ") }))
-            }
-            Outcome::Refused | Outcome::Unknown => Err(Status::aborted(progress.reason)),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -216,7 +182,6 @@ mod tests {
         let drain = json!({ "node": { "drain_node": "1" } });
         let add_group = json!({ "account": { "add_group": { "name": "staff" } } });
         assert_eq!(role(json!("overview")), Role::ReadOnly);
-        assert_eq!(role(json!({ "drain_node": "1" })), Role::Operator);
         assert_eq!(
             role(json!({ "apply": { "change": drain, "attempt": attempt } })),
             Role::Operator

@@ -100,32 +100,40 @@ async fn rows<'s>(
     Ok(rows)
 }
 
-/// The sizes within the share's size limit.
-async fn measure(node: &Node, share: &pb::Share) -> Result<VolumeStatistics, VfsError> {
+struct ShareSpace {
+    /// Within the share's size limit.
+    sizes: VolumeStatistics,
+    /// The bytes in use and the limit, if a quota counts them.
+    quota: Option<(u64, u64)>,
+}
+
+async fn measure(node: &Node, share: &pb::Share) -> Result<ShareSpace, VfsError> {
     let volume = node.volume(VolumeId(share.volume)).ok_or(VfsError::Unavailable)?;
     let namespace = volume.enter(&node.gate).await.map_err(|_| VfsError::Unavailable)?;
     let path = VolumePath::parse(&share.path)?;
     let sizes = namespace.statistics_at(node.issuer(), &path).await?;
     let Some(limit) = share.policy.as_ref().and_then(|policy| policy.size_limit) else {
-        return Ok(sizes);
+        return Ok(ShareSpace { sizes, quota: None });
     };
-    let used = DirectoryQuota::usage(namespace.quota(node.issuer(), &path).await)?;
-    Ok(sizes.within_limit(limit, used))
+    let queried = namespace.quota(node.issuer(), &path).await;
+    let quota = queried.as_ref().ok().map(|quota| (quota.used, limit));
+    Ok(ShareSpace { sizes: sizes.within_limit(limit, DirectoryQuota::usage(queried)?), quota })
 }
 
 /// `space` is `None` if another host has the volume.
-fn row(share: &pb::Share, space: Option<Result<VolumeStatistics, String>>) -> TableRow {
+fn row(share: &pb::Share, space: Option<Result<ShareSpace, String>>) -> TableRow {
     let mut cells = vec![
         share.name.clone(),
         format!("volume {}, /{}", share.volume, share.path.trim_matches('/')),
         if share.continuously_available { "yes" } else { "no" }.to_owned(),
     ];
     let mut problems = Vec::new();
-    let sizes = space.as_ref().and_then(|space| space.as_ref().ok());
-    let used = sizes.map(|sizes| (sizes.total.saturating_sub(sizes.available), sizes.total));
+    let used = space.as_ref().and_then(|space| space.as_ref().ok()?.quota);
     match space {
         None => cells.extend(["shown on the owner".to_owned(), String::new()]),
-        Some(Ok(sizes)) => cells.extend([sizes.available, sizes.total].map(format_bytes)),
+        Some(Ok(ShareSpace { sizes, .. })) => {
+            cells.extend([sizes.available, sizes.total].map(format_bytes))
+        }
         Some(Err(error)) => {
             cells.extend([String::new(), String::new()]);
             problems.push(format!("its free space is unknown: {error}"));

@@ -24,7 +24,7 @@ type SharedProgress = Shared<BoxFuture<'static, Progress>>;
 pub(in crate::console) struct RecentAttempts(Mutex<VecDeque<((String, String), SharedProgress)>>);
 
 impl RecentAttempts {
-    /// Runs `work`, unless the attempt has begun before: browsers and proxies repeat requests. An attempt without an id always runs.
+    /// Runs `work`, unless the attempt has begun before: browsers and proxies repeat requests.
     pub async fn run_once(
         &self,
         token: &str,
@@ -34,7 +34,7 @@ impl RecentAttempts {
         let key = (token.to_owned(), attempt.id.clone());
         let progress = {
             let mut attempts = self.0.lock();
-            match attempts.iter().find(|(known, _)| *known == key && !attempt.id.is_empty()) {
+            match attempts.iter().find(|(known, _)| *known == key) {
                 Some((_, progress)) => progress.clone(),
                 None => {
                     let after_panic = |error: tokio::task::JoinError| {
@@ -78,9 +78,10 @@ mod tests {
         let attempts = RecentAttempts::default();
         let attempt = Attempt { id: "1".to_owned(), ..Attempt::default() };
         let refuse = || async { Progress::new(Outcome::Refused, "it exists") };
-        assert!(attempts.run_once("alice", &attempt, async { Progress::done() }).await.is_done());
-        assert!(attempts.run_once("alice", &attempt, refuse()).await.is_done());
+        let first = attempts.run_once("alice", &attempt, async { Progress::done() }).await;
+        let repeated = attempts.run_once("alice", &attempt, refuse()).await;
+        assert_eq!([first.outcome, repeated.outcome], [Outcome::Done; 2]);
         assert!(attempts.outcome("bob", &attempt).is_none());
-        assert!(!attempts.run_once("bob", &attempt, refuse()).await.is_done());
+        assert_eq!(attempts.run_once("bob", &attempt, refuse()).await.outcome, Outcome::Refused);
     }
 }

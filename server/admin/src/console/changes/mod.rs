@@ -18,8 +18,8 @@ use tonic::Status;
 use self::accounts::AccountChange;
 pub(super) use self::attempts::RecentAttempts;
 use self::command_line::CommandLine;
-pub(super) use self::nodes::NodeChange;
-pub(super) use self::progress::{Outcome, Progress};
+use self::nodes::NodeChange;
+pub(super) use self::progress::Progress;
 use self::restores::RestoreChange;
 pub(super) use self::share_options::ShareOptions;
 use self::shares::ShareChange;
@@ -100,9 +100,7 @@ impl AnyChange {
 }
 
 /// JavaScript's numbers have only 53 bits.
-pub(super) fn number_from_string<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<u64, D::Error> {
+fn number_from_string<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
 }
 

@@ -54,10 +54,6 @@ impl Progress {
     pub fn is_final(&self) -> bool {
         matches!(self.outcome, Outcome::Done | Outcome::Refused)
     }
-
-    pub fn is_done(&self) -> bool {
-        self.outcome == Outcome::Done
-    }
 }
 
 impl From<Status> for Progress {

@@ -62,7 +62,7 @@ export function sizeField(label, limit) {
   const [, number = "", unit = "GiB"] = /^(\d+)(\w*)$/.exec(limit) ?? [];
   const amount = input({ type: "number", min: 0, step: "any", value: number, placeholder: "No limit" });
   const units = select([...new Set([...SIZE_UNITS, unit])].map((name) => [name, name || "bytes"]), unit);
-  units.ariaLabel = "Unit";
+  units.ariaLabel = `${label}: unit`;
   return {
     element: labelled(label, "", amount, h("div.joined", {}, amount, units)),
     value: () => (amount.value ? `${amount.value}${units.value}` : "none"),

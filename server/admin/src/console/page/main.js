@@ -244,6 +244,7 @@ function frame(overview) {
 
 addEventListener("pointerdown", () => (isPointerDown = true));
 // The list of a <select> and a context menu swallow the release of the button.
+addEventListener("pointermove", ({ buttons }) => (isPointerDown &&= buttons !== 0));
 for (const name of ["pointerup", "pointercancel", "contextmenu", "change", "blur"]) {
   addEventListener(name, () => {
     isPointerDown = false;

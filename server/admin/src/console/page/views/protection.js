@@ -50,7 +50,7 @@ function backupPart({ record, problems }) {
 
 /** @param {Protection["mirror"]} mirror */
 function mirrorPart({ volume, problems }) {
-  if (!volume) return part("Mirror and standby", problems, "Not used", hint("The volume does not move between hosts. Its redundancy is that of the storage."));
+  if (!volume) return part("Mirror and standby", problems, "Not used", hint("The volume does not move between hosts. Redundancy and scrubs are up to the storage."));
   const role = (/** @type {Host} */ { node, can_take, copy_outdated, obstacle }) => {
     if (node === volume.owner) return `Owner: ${volume.state}`;
     return can_take ? "Standby: can take over now" : advice(obstacle || (copy_outdated ? "Its copy is outdated" : "Cannot take over"));
@@ -62,7 +62,7 @@ function mirrorPart({ volume, problems }) {
 function scrubPart({ finished_micros, summary, interval_seconds, problems }) {
   const plan = interval_seconds !== null && (interval_seconds > 0 ? every(interval_seconds) : "Turned off");
   const details = facts([["Schedule", plan], ["Latest", finished_micros && when(fromMicros(finished_micros))], ["Result", summary]]);
-  return part("Scrubs", problems, summary ? "" : "None yet", details, !summary && hint("A scrub checks every block of a volume that moves between hosts."));
+  return part("Scrubs", problems, summary ? "" : "None yet", details);
 }
 
 /** @type {import("../main.js").View<Protection[]>} */
@@ -72,6 +72,6 @@ export const protection = {
   render: (volumes) =>
     volumes.map(({ volume, snapshots, backup, mirror, scrub }) => [
       h("h2.volume", {}, `Volume ${volume}`),
-      h("div.grid", { key: volume }, snapshotsPart(snapshots), backupPart(backup), mirrorPart(mirror), scrubPart(scrub)),
+      h("div.grid", { key: volume }, snapshotsPart(snapshots), backupPart(backup), mirrorPart(mirror), mirror.volume && scrubPart(scrub)),
     ]),
 };

@@ -14,6 +14,6 @@ export const shares = {
       const title = context.overview.role === "administrator" ? link(address("share", { name: id }), name) : name;
       return { key: id, cells: [title, directory, isAvailable, free, space && meter(space)], problems };
     });
-    return card("", null, paged(context, page, table("shares", ["Share", "Directory", "Continuously available", "Free", "In use"], rows)));
+    return card("", null, paged(context, page, table("shares", ["Share", "Directory", "Continuously available", "Free", "Use of its limit"], rows)));
   },
 };
