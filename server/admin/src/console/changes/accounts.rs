@@ -60,14 +60,25 @@ impl Change for AccountChange {
 
     async fn consequences(
         &self,
-        _: &AdminService,
+        service: &AdminService,
         state: &ClusterState,
     ) -> Result<Vec<String>, Status> {
         Ok(match self {
             Self::AddUser { name, .. } => {
                 check_user_name(name)?;
                 ensure_free(state, name)?;
-                describe_new_user(state, name)
+                let request =
+                    pb::FindOldHomesRequest { users: vec![name.clone()], ..Default::default() };
+                let old_homes = service.find_old_homes(Request::new(request)).await.map_or_else(
+                    |status| {
+                        vec![format!(
+                            "An old home directory of that name may exist: {}.",
+                            status.message()
+                        )]
+                    },
+                    |reply| reply.into_inner().warnings,
+                );
+                [describe_new_user(state, name), old_homes].concat()
             }
             Self::SetPassword { name, .. } => {
                 find_user(state, name)?;
@@ -171,16 +182,21 @@ impl Change for AccountChange {
             Self::AddGroup { name } => state.group_by_name(name).is_some(),
             Self::RemoveGroup { name } => state.group_by_name(name).is_none(),
             Self::ChangeMembers { group, added, removed } => {
-                state.group_by_name(group).is_some_and(|group| {
-                    let is_member = |name: &String| {
-                        state
-                            .user_by_name(name)
-                            .is_some_and(|user| user.member_of.contains(&group.rid))
-                    };
-                    added.iter().all(is_member) && !removed.iter().any(is_member)
-                })
+                let is_member = |name: &String| {
+                    state.user_by_name(name).is_some_and(|user| is_in_group(state, user, group))
+                };
+                added.iter().all(is_member) && !removed.iter().any(is_member)
             }
         }))
+    }
+}
+
+/// The members of a built-in group, such as Administrators, have its SID in their settings.
+fn is_in_group(state: &ClusterState, user: &UserRecord, group: &str) -> bool {
+    match state.group_by_name(group) {
+        Some(group) => user.member_of.contains(&group.rid),
+        None => built_in_names::built_in(state, group)
+            .is_some_and(|sid| user.settings.groups.contains(&sid)),
     }
 }
 

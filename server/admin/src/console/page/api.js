@@ -51,7 +51,10 @@ export async function call(request, timeoutMillis = TIMEOUT_MILLIS) {
     });
     body = await response.text();
   } catch {
-    throw new RequestError("No node replies at this address. The page keeps trying, and your token works on every node.", 0);
+    throw new RequestError(
+      "No node replies at this address. The page keeps trying, and your token works on every node.",
+      0,
+    );
   }
   if (response.status === 401 || response.status === 429) token.forget();
   if (!response.ok) throw new RequestError(body, response.status);

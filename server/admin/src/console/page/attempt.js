@@ -52,11 +52,18 @@ export async function preview(change, onWait, signal) {
 function send(change, attempt) {
   return call({ apply: { change, attempt } }).catch((error) => {
     if (error instanceof RequestError && error.isUnavailable) return progressOf("unsent", error.message);
-    return error instanceof RequestError && !error.mayHaveEffect ? progressOf("refused", error.message) : unanswered(error);
+    return error instanceof RequestError && !error.mayHaveEffect
+      ? progressOf("refused", error.message)
+      : unanswered(error);
   });
 }
 
-/** A failure to ask says nothing about the change. @param {object} change @param {object} attempt @returns {Promise<Progress>} */
+/**
+ * A failure to ask says nothing about the change.
+ * @param {object} change
+ * @param {object} attempt
+ * @returns {Promise<Progress>}
+ */
 const ask = (change, attempt) => call({ follow: { change, attempt } }).catch(unanswered);
 
 /**

@@ -46,7 +46,14 @@ class ChangeDialog {
       event.preventDefault();
       if (!this.#fields.hidden) this.#review();
     };
-    const form = h("form", { onsubmit: submit }, h("h2", { id: "dialog-title" }, task.title), this.#fields, this.#body, this.#buttons);
+    const form = h(
+      "form",
+      { onsubmit: submit },
+      h("h2", { id: "dialog-title" }, task.title),
+      this.#fields,
+      this.#body,
+      this.#buttons,
+    );
     this.#element = /** @type {HTMLDialogElement} */ (h("dialog", { "aria-labelledby": "dialog-title" }, form));
     this.#element.onclose = () => {
       this.#stage.abort();
@@ -83,12 +90,16 @@ class ChangeDialog {
   #edit(problem) {
     this.#beginStage(Boolean(this.#task.form));
     const next = this.#task.form && h("button.primary", { key: "review" }, "Review");
-    this.#show(problem && h("p.notice.critical", { role: "alert" }, advice(problem)), [this.#closeButton("Cancel"), next]);
+    this.#show(problem && h("p.notice.critical", { role: "alert" }, advice(problem)), [
+      this.#closeButton("Cancel"),
+      next,
+    ]);
   }
 
   async #review() {
     const signal = this.#beginStage();
-    const wait = (reason = "") => signal.aborted || this.#show(h("p.quiet.busy", {}, "Checking… ", advice(reason)), this.#closeButton("Cancel"));
+    const wait = (reason = "") =>
+      signal.aborted || this.#show(h("p.quiet.busy", {}, "Checking… ", advice(reason)), this.#closeButton("Cancel"));
     wait();
     try {
       const changes = this.#task.changes();
@@ -105,16 +116,28 @@ class ChangeDialog {
   #confirm(changes, previews) {
     const { form, verb, isDestructive } = this.#task;
     const commands = previews.flatMap((step) => step.commands).join("\n");
-    const copy = (/** @type {Event} */ { target }) => navigator.clipboard.writeText(commands).then(() => patch(/** @type {Element} */ (target), "Copied"));
-    const run = () => this.#run(changes, previews.map((step) => step.commands.join("\n")));
+    const copy = (/** @type {Event} */ { target }) =>
+      navigator.clipboard.writeText(commands).then(() => patch(/** @type {Element} */ (target), "Copied"));
+    const run = () =>
+      this.#run(
+        changes,
+        previews.map((step) => step.commands.join("\n")),
+      );
     this.#show(
       [
         h("h3", {}, "What will happen"),
-        h("ul.consequences", {}, previews.flatMap((step) => step.consequences).map((sentence) => h("li", {}, advice(sentence)))),
+        h(
+          "ul.consequences",
+          {},
+          previews.flatMap((step) => step.consequences).map((sentence) => h("li", {}, advice(sentence))),
+        ),
         h("div.heading", {}, h("h3", {}, "The same in a shell"), button("Copy", copy, "link")),
         h("pre.commands", {}, commands),
       ],
-      [form ? button("Back", () => this.#edit("")) : this.#closeButton("Cancel"), button(verb, run, isDestructive ? "danger" : "primary")],
+      [
+        form ? button("Back", () => this.#edit("")) : this.#closeButton("Cancel"),
+        button(verb, run, isDestructive ? "danger" : "primary"),
+      ],
     );
     // The Enter that has submitted the form must not confirm, too, if it is held down.
     /** @type {HTMLElement} */ (this.#buttons.firstElementChild).focus();
@@ -128,7 +151,8 @@ class ChangeDialog {
     const signal = this.#beginStage();
     const steps = [...done];
     for (let index = done.length; index < changes.length; index++) {
-      const repeat = () => this.#run(changes, commands, steps.slice(0, index), isRepetition || steps[index].outcome === "unknown");
+      const repeat = () =>
+        this.#run(changes, commands, steps.slice(0, index), isRepetition || steps[index].outcome === "unknown");
       const report = (/** @type {Progress} */ progress) => {
         steps[index] = progress;
         this.#showProgress(steps, commands, repeat);
@@ -148,16 +172,34 @@ class ChangeDialog {
     const headline = outcome === "refused" && steps.length > 1 ? "Only partly done." : HEADLINES[outcome];
     const step = (/** @type {string} */ command, /** @type {number} */ index) => {
       const { outcome = "waiting", notes = [], warnings = [] } = steps[index] ?? {};
-      const lines = [notes.map((note) => h("p.quiet", {}, advice(note))), warnings.map((warning) => h("p.notice.warning", {}, advice(warning)))];
+      const lines = [
+        notes.map((note) => h("p.quiet", {}, advice(note))),
+        warnings.map((warning) => h("p.notice.warning", {}, advice(warning))),
+      ];
       return h("li", { "data-outcome": outcome }, h("code", {}, command), lines);
     };
-    const hint = outcome === "unknown" && h("p.quiet", {}, "The page keeps asking the cluster. The change may still take effect, also if you close this dialog.");
+    const hint =
+      outcome === "unknown" &&
+      h(
+        "p.quiet",
+        {},
+        "The page keeps asking the cluster. The change may still take effect, also if you close this dialog.",
+      );
     this.#show(
       [
-        h("div.outcome", { role: "status", "data-outcome": outcome }, h("b", {}, headline), h("p", {}, advice(messageOf(last.reason))), hint),
+        h(
+          "div.outcome",
+          { role: "status", "data-outcome": outcome },
+          h("b", {}, headline),
+          h("p", {}, advice(messageOf(last.reason))),
+          hint,
+        ),
         h("ol.progress", {}, commands.map(step)),
       ],
-      [(outcome === "unknown" || outcome === "refused") && !last.isUnanswered && button("Try again", repeat), this.#closeButton("Close")],
+      [
+        (outcome === "unknown" || outcome === "refused") && !last.isUnanswered && button("Try again", repeat),
+        this.#closeButton("Close"),
+      ],
     );
   }
 }

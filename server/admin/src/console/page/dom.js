@@ -62,7 +62,8 @@ export function patch(parent, content) {
   for (const node of [...unused.values()].flat()) node.remove();
   children.forEach((child, index) => {
     // Moving an element takes its focus, so the elements in front of the focused one move instead.
-    while (child.contains(document.activeElement) && parent.childNodes[index] !== child) parent.childNodes[index].remove();
+    while (child.contains(document.activeElement) && parent.childNodes[index] !== child)
+      parent.childNodes[index].remove();
     if (parent.childNodes[index] !== child) parent.insertBefore(child, parent.childNodes[index] ?? null);
   });
 }

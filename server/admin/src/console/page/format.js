@@ -2,7 +2,12 @@
 
 const UNITS = ["bytes", "KiB", "MiB", "GiB", "TiB", "PiB"];
 /** @type {[Intl.RelativeTimeFormatUnit, number][]} */
-const PERIODS = [["day", 86_400], ["hour", 3_600], ["minute", 60], ["second", 1]];
+const PERIODS = [
+  ["day", 86_400],
+  ["hour", 3_600],
+  ["minute", 60],
+  ["second", 1],
+];
 
 /** @param {number | null} bytes */
 export function size(bytes) {
@@ -22,7 +27,8 @@ export const dateAndTime = (time) => time.toLocaleString(undefined, { dateStyle:
 export const fromMicros = (micros) => new Date(micros / 1000);
 
 /** @param {string} name Such as @GMT-2026.12.24-18.00.00 */
-export const timeOfSnapshot = (name) => new Date(name.replace(/^.*@GMT-(\d+)\.(\d+)\.(\d+)-(\d+)\.(\d+)\.(\d+).*$/, "$1-$2-$3T$4:$5:$6Z"));
+export const timeOfSnapshot = (name) =>
+  new Date(name.replace(/^.*@GMT-(\d+)\.(\d+)\.(\d+)-(\d+)\.(\d+)\.(\d+).*$/, "$1-$2-$3T$4:$5:$6Z"));
 
 /** @param {Date} time */
 export function ago(time) {

@@ -58,7 +58,10 @@ const POLL_MILLIS = 1500;
 const OVERVIEW_TIMEOUT_MILLIS = 6000;
 /** @type {Record<string, View<any>>} */
 const VIEWS = { cluster, shares, share, users, groups, group, snapshots, restore, protection, space, sessions, files };
-/** View, label, the path of an icon, and whether only administrators have it. @type {[string, string, string, boolean][]} */
+/**
+ * View, label, the path of an icon, and whether only administrators have it.
+ * @type {[string, string, string, boolean][]}
+ */
 const NAVIGATION = [
   ["cluster", "Cluster", "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01", false],
   ["shares", "Shares", "M3 6h6l2 2h10v11H3z", false],
@@ -97,7 +100,13 @@ function readRoute() {
 }
 
 /** @param {Overview} overview @returns {Context} */
-const contextOf = (overview) => ({ overview, parameters: route.parameters, query: route.query, refresh, signal: route.loading.signal });
+const contextOf = (overview) => ({
+  overview,
+  parameters: route.parameters,
+  query: route.query,
+  refresh,
+  signal: route.loading.signal,
+});
 
 async function pollOverview() {
   const isFirst = overview === null;
@@ -175,7 +184,9 @@ function logOn(secret) {
 function render() {
   // A row that moved between the press and the release of a button would lose the click.
   if (!isPointerDown) patch(ROOT, overview ? frame(overview) : logonForm());
-  document.title = overview ? `${overview.cluster}: ${connectionProblem ? "not connected" : overview.health}` : "Holdfast";
+  document.title = overview
+    ? `${overview.cluster}: ${connectionProblem ? "not connected" : overview.health}`
+    : "Holdfast";
 }
 
 function logonForm() {
@@ -185,7 +196,15 @@ function logonForm() {
     logOn(String(new FormData(form).get("token")).trim());
     form.reset();
   };
-  const field = { name: "token", type: "password", "aria-label": "Token", placeholder: "Token", pattern: "\\s*[!-~]+\\s*", autocomplete: "current-password", required: true };
+  const field = {
+    name: "token",
+    type: "password",
+    "aria-label": "Token",
+    placeholder: "Token",
+    pattern: "\\s*[!-~]+\\s*",
+    autocomplete: "current-password",
+    required: true,
+  };
   return h(
     "form.card.logon",
     { onsubmit },
@@ -199,8 +218,14 @@ function logonForm() {
 /** @param {Overview} overview */
 function navigation({ cluster, node, role, health }) {
   const current = VIEWS[route.name].parent ?? route.name;
-  const entries = NAVIGATION.filter(([, , , administers]) => !administers || role === "administrator").map(([name, label, icon]) =>
-    h("a", { href: address(name), "aria-current": name === current && "page" }, h("svg", { viewBox: "0 0 24 24", "aria-hidden": "true" }, h("path", { d: icon })), label),
+  const entries = NAVIGATION.filter(([, , , administers]) => !administers || role === "administrator").map(
+    ([name, label, icon]) =>
+      h(
+        "a",
+        { href: address(name), "aria-current": name === current && "page" },
+        h("svg", { viewBox: "0 0 24 24", "aria-hidden": "true" }, h("path", { d: icon })),
+        label,
+      ),
   );
   const toggle = () => {
     isMenuOpen = !isMenuOpen;
@@ -215,9 +240,20 @@ function navigation({ cluster, node, role, health }) {
   return h(
     `aside.${isMenuOpen ? "open" : ""}`,
     {},
-    h("header", {}, h("div", {}, h("b", {}, "Holdfast"), h("small", {}, cluster)), h("span", { id: "health" }, state), menu),
+    h(
+      "header",
+      {},
+      h("div", {}, h("b", {}, "Holdfast"), h("small", {}, cluster)),
+      h("span", { id: "health" }, state),
+      menu,
+    ),
     h("nav", {}, entries),
-    h("footer", {}, h("small", { id: "origin" }, `Node ${node}, ${role.replace("_", "-")}`), button("Log off", logOff, "link")),
+    h(
+      "footer",
+      {},
+      h("small", { id: "origin" }, `Node ${node}, ${role.replace("_", "-")}`),
+      button("Log off", logOff, "link"),
+    ),
   );
 }
 
@@ -234,7 +270,12 @@ function frame(overview) {
     h(
       "main",
       { key: route.hash },
-      h("div.heading", {}, h("h1", {}, view.title(context)), h("div.actions", {}, loaded && view.actions?.(loaded.data, context))),
+      h(
+        "div.heading",
+        {},
+        h("h1", {}, view.title(context)),
+        h("div.actions", {}, loaded && view.actions?.(loaded.data, context)),
+      ),
       problem && h("p.notice.critical", { role: "alert" }, advice(problem)),
       isOutdated && h("p.notice.warning", {}, "This page may be out of date. ", advice(overview.headline)),
       h(`div.content.${problem ? "stale" : ""}`, {}, content),

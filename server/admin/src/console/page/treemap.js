@@ -34,13 +34,18 @@ function layOut(parts, box) {
 /** @param {Part[]} all */
 export function treemap(all) {
   const parts = all.filter((part) => part.bytes > 0).sort((a, b) => b.bytes - a.bytes);
-  const percent = (/** @type {number} */ value, /** @type {number} */ whole) => `${((100 * value) / whole).toFixed(2)}%`;
+  const percent = (/** @type {number} */ value, /** @type {number} */ whole) =>
+    `${((100 * value) / whole).toFixed(2)}%`;
   const tiles = layOut(parts, WHOLE).map(({ x, y, width, height }, index) => {
     const { name, bytes, href } = parts[index];
     const style = `left: ${percent(x, WHOLE.width)}; top: ${percent(y, WHOLE.height)}; width: ${percent(width, WHOLE.width)}; height: ${percent(height, WHOLE.height)}`;
     const label = h("span", {}, h("b", {}, name), size(bytes));
     // The table below the picture has the same links for the keyboard.
-    return h(`a.colour${index % COLOURS}`, { key: name, href, style, tabindex: -1, title: `${name}: ${size(bytes)}` }, label);
+    return h(
+      `a.colour${index % COLOURS}`,
+      { key: name, href, style, tabindex: -1, title: `${name}: ${size(bytes)}` },
+      label,
+    );
   });
   return parts.length > 0 && h("div.treemap", { "aria-hidden": "true" }, tiles);
 }

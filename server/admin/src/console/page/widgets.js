@@ -16,8 +16,13 @@ const NEARLY_FULL = 0.9;
 /** Text between backticks is a command. @param {string} text */
 export const advice = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 
-/** @param {string} label @param {(event: Event) => unknown} onclick @param {"" | "primary" | "danger" | "link"} [style] */
-export const button = (label, onclick, style = "") => h(`button.${style}`, { type: "button", key: label, onclick }, label);
+/**
+ * @param {string} label
+ * @param {(event: Event) => unknown} onclick
+ * @param {"" | "primary" | "danger" | "link"} [style]
+ */
+export const button = (label, onclick, style = "") =>
+  h(`button.${style}`, { type: "button", key: label, onclick }, label);
 
 /** @param {string} view @param {Record<string, string | number>} [parameters] */
 export function address(view, parameters = {}) {
@@ -41,7 +46,12 @@ export function card(title, actions, ...content) {
 }
 
 /** @param {[string, Child][]} pairs Those without a value are left out. */
-export const facts = (pairs) => h("dl", {}, pairs.filter(([, value]) => value).map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]));
+export const facts = (pairs) =>
+  h(
+    "dl",
+    {},
+    pairs.filter(([, value]) => value).map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
+  );
 
 /** @param {[number, number]} space The bytes in use, and in all. */
 export function meter([used, total]) {
@@ -64,11 +74,25 @@ export function table(id, columns, rows, empty = "None") {
       problems.map((problem) => h("tr", {}, h("td.problem", { colspan }, advice(problem)))),
     );
   };
-  const head = h("thead", {}, h("tr", {}, columns.map((column) => h("th", {}, column)), hasActions && h("th")));
+  const head = h(
+    "thead",
+    {},
+    h(
+      "tr",
+      {},
+      columns.map((column) => h("th", {}, column)),
+      hasActions && h("th"),
+    ),
+  );
   return h("table", { id }, head, rows.map(body));
 }
 
-/** A filter above a table, and the buttons for its pages below. @param {import("./main.js").Context} context @param {Page<unknown>} list @param {Child} content */
+/**
+ * A filter above a table, and the buttons for its pages below.
+ * @param {import("./main.js").Context} context
+ * @param {Page<unknown>} list
+ * @param {Child} content
+ */
 export function paged({ query, refresh }, { total, page, pages }, content) {
   const filter = (/** @type {{target: HTMLInputElement}} */ { target }) => {
     Object.assign(query, { filter: target.value, page: 0 });
@@ -83,20 +107,37 @@ export function paged({ query, refresh }, { total, page, pages }, content) {
   };
   const position = `${total.toLocaleString("en")} in all${pages > 1 ? `, page ${page + 1} of ${pages}` : ""}`;
   return [
-    h("input.filter", { type: "search", maxlength: 500, "aria-label": "Filter", placeholder: "Filter", oninput: filter }),
+    h("input.filter", {
+      type: "search",
+      maxlength: 500,
+      "aria-label": "Filter",
+      placeholder: "Filter",
+      oninput: filter,
+    }),
     content,
     h("div.pager", {}, h("span.quiet", { id: "count" }, position), turn("Previous", page - 1), turn("Next", page + 1)),
   ];
 }
 
-/** A list that changes the view at once. @param {string} label @param {[string, string][]} options Value and text. @param {string} chosen @param {(value: string) => string} addressOf */
+/**
+ * A list that changes the view at once.
+ * @param {string} label
+ * @param {[string, string][]} options Value and text.
+ * @param {string} chosen
+ * @param {(value: string) => string} addressOf
+ */
 export function switcher(label, options, chosen, addressOf) {
   const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) => (location.hash = addressOf(target.value));
   const items = options.map(([value, text]) => h("option", { key: value, value, selected: value === chosen }, text));
   return h("label.field", {}, h("span", {}, label), h("select", { "aria-label": label, onchange }, items));
 }
 
-/** The path to a folder, with a link to each level. @param {string} root @param {string} path @param {(path: string) => string} addressOf */
+/**
+ * The path to a folder, with a link to each level.
+ * @param {string} root
+ * @param {string} path
+ * @param {(path: string) => string} addressOf
+ */
 export function breadcrumbs(root, path, addressOf) {
   const names = path ? path.split("/") : [];
   const levels = names.map((name, index) => [" / ", link(addressOf(names.slice(0, index + 1).join("/")), name)]);

@@ -18,7 +18,9 @@ export function graph(rates, failovers) {
   // A node that has started within the hour has less to show.
   const minutes = Math.min(Math.max(Math.ceil((rates[0]?.start_age ?? 0) / 60), 1), 60);
   const x = (/** @type {number} */ age) => SIZE * Math.max(1 - age / (minutes * 60), 0);
-  const bars = rates.map(({ start_age, end_age, rate }) => `M${x(start_age)} ${SIZE}v${(-SIZE * rate) / (peak || 1)}H${x(end_age)}V${SIZE}z`);
+  const bars = rates.map(
+    ({ start_age, end_age, rate }) => `M${x(start_age)} ${SIZE}v${(-SIZE * rate) / (peak || 1)}H${x(end_age)}V${SIZE}z`,
+  );
   const marks = failovers.filter(({ age }) => age <= minutes * 60).map(({ age }) => `M${x(age)} 0V${SIZE}`);
   const rate = peak.toLocaleString("en", { maximumSignificantDigits: 3 });
   return h(

@@ -20,16 +20,35 @@ const OPERATIONS = {
 
 let recallProblem = "";
 
-/** A row that the node has worded, with its button. @param {TableRow} row @param {Context} context @returns {import("../widgets.js").Row} */
+/**
+ * A row that the node has worded, with its button.
+ * @param {TableRow} row
+ * @param {Context} context
+ * @returns {import("../widgets.js").Row}
+ */
 export function operatorRow({ id, cells, problems, action }, { overview }) {
   if (!action || overview.role === "read_only") return { key: id, cells, problems };
   const { label, title, verb, isDestructive } = OPERATIONS[action];
-  const open = () => openDialog({ title: `${title} ${cells[0]}`, verb, isDestructive, changes: () => [{ node: { [action]: id } }] });
+  const open = () =>
+    openDialog({ title: `${title} ${cells[0]}`, verb, isDestructive, changes: () => [{ node: { [action]: id } }] });
   return { key: id, cells, problems, actions: button(label, open) };
 }
 
 /** @param {string} id @param {string[]} columns @returns {TableView["render"]} */
-const list = (id, columns) => (page, context) => card("", null, paged(context, page, table(id, columns, page.rows.map((row) => operatorRow(row, context)))));
+const list = (id, columns) => (page, context) =>
+  card(
+    "",
+    null,
+    paged(
+      context,
+      page,
+      table(
+        id,
+        columns,
+        page.rows.map((row) => operatorRow(row, context)),
+      ),
+    ),
+  );
 
 /** Collects the files that other nodes have opened under a delegation. @param {Context} context */
 async function recall({ refresh }) {

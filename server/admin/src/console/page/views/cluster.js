@@ -14,12 +14,18 @@ function health({ health, headline, problems, is_outdated }) {
     { "data-health": health },
     h("h2", { id: "headline", "aria-live": "polite" }, advice(headline)),
     is_outdated && h("p.quiet", {}, "Without a quorum, this page may be out of date."),
-    problems.length > 1 && h("ul", {}, problems.slice(1).map((problem) => h("li", {}, advice(problem)))),
+    problems.length > 1 &&
+      h(
+        "ul",
+        {},
+        problems.slice(1).map((problem) => h("li", {}, advice(problem))),
+      ),
   );
 }
 
 /** @param {string} view @param {number} number @param {string} label */
-const tile = (view, number, label) => h("a.card.tile", { href: address(view) }, h("b", {}, number.toLocaleString("en")), label);
+const tile = (view, number, label) =>
+  h("a.card.tile", { href: address(view) }, h("b", {}, number.toLocaleString("en")), label);
 
 /** @param {import("../main.js").TableRow} node @param {import("../main.js").Context} context */
 function nodeRow(node, context) {
@@ -35,16 +41,44 @@ export const cluster = {
   load: async () => {},
   render(_, context) {
     const { counts, nodes, voters, volumes, addresses, activity, failovers } = context.overview;
-    const volumeRows = volumes.map(({ id, cells, problems, space }) => ({ key: id, cells: [...cells, space && meter(space)], problems }));
+    const volumeRows = volumes.map(({ id, cells, problems, space }) => ({
+      key: id,
+      cells: [...cells, space && meter(space)],
+      problems,
+    }));
     const addressRows = addresses.map((row) => operatorRow(row, context));
     return [
       health(context.overview),
-      h("div.tiles", {}, tile("shares", counts.shares, "Shares"), tile("sessions", counts.sessions, "Sessions"), tile("files", counts.opens, "Open files")),
-      card("Nodes", null, table("nodes", ["Node", "State", "Address", "Version", "Sessions", "Open files"], nodes.map((node) => nodeRow(node, context))), h("p.quiet", {}, voters)),
+      h(
+        "div.tiles",
+        {},
+        tile("shares", counts.shares, "Shares"),
+        tile("sessions", counts.sessions, "Sessions"),
+        tile("files", counts.opens, "Open files"),
+      ),
+      card(
+        "Nodes",
+        null,
+        table(
+          "nodes",
+          ["Node", "State", "Address", "Version", "Sessions", "Open files"],
+          nodes.map((node) => nodeRow(node, context)),
+        ),
+        h("p.quiet", {}, voters),
+      ),
       card("Storage", null, table("volumes", ["Volume", "State", "Shares", "In use"], volumeRows)),
-      addresses.length > 0 && card("Floating addresses", null, table("addresses", ["Address", "Node", "Clients", "State"], addressRows)),
+      addresses.length > 0 &&
+        card("Floating addresses", null, table("addresses", ["Address", "Node", "Clients", "State"], addressRows)),
       card("Requests to this node", null, graph(activity, failovers)),
-      card("Recent failovers", null, h("div", { id: "failovers" }, failovers.length > 0 ? failovers.map(timeline) : h("p.empty", {}, "None since this node started"))),
+      card(
+        "Recent failovers",
+        null,
+        h(
+          "div",
+          { id: "failovers" },
+          failovers.length > 0 ? failovers.map(timeline) : h("p.empty", {}, "None since this node started"),
+        ),
+      ),
     ];
   },
 };

@@ -15,24 +15,42 @@ const additions = (group, names) => (names.length > 0 ? [membersChange(group, na
 function addGroup() {
   const name = textField("Name", { required: true });
   const members = namesField("Members", ["users"]);
-  const changes = () => [{ account: { add_group: { name: name.value().trim() } } }, ...additions(name.value().trim(), members.value())];
+  const changes = () => [
+    { account: { add_group: { name: name.value().trim() } } },
+    ...additions(name.value().trim(), members.value()),
+  ];
   openDialog({ title: "Add group", verb: "Add the group", form: [name.element, members.element], changes });
 }
 
 /** @param {string} name */
 function removeGroup(name) {
-  openDialog({ title: `Remove ${name}`, verb: "Remove the group", isDestructive: true, changes: () => [{ account: { remove_group: { name } } }] });
+  openDialog({
+    title: `Remove ${name}`,
+    verb: "Remove the group",
+    isDestructive: true,
+    changes: () => [{ account: { remove_group: { name } } }],
+  });
 }
 
 /** @param {string} group */
 function addMembers(group) {
   const members = namesField("Users", ["users"]);
-  openDialog({ title: `Add members to ${group}`, verb: "Add the members", form: members.element, changes: () => additions(group, members.value()) });
+  openDialog({
+    title: `Add members to ${group}`,
+    verb: "Add the members",
+    form: members.element,
+    changes: () => additions(group, members.value()),
+  });
 }
 
 /** @param {string} group @param {string} user */
 function removeMember(group, user) {
-  openDialog({ title: `Remove ${user} from ${group}`, verb: "Remove the member", isDestructive: true, changes: () => [membersChange(group, [], [user])] });
+  openDialog({
+    title: `Remove ${user} from ${group}`,
+    verb: "Remove the member",
+    isDestructive: true,
+    changes: () => [membersChange(group, [], [user])],
+  });
 }
 
 /** @type {import("../main.js").View<import("../widgets.js").Page<{name: string, members: number}>>} */

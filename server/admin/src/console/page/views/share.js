@@ -14,13 +14,25 @@ import { RIGHTS, SWITCHES, editRights, editShare, rightsChange } from "./share_f
 function rename({ name }) {
   const newName = textField("New name", { value: name, required: true });
   const changes = () => [{ share: { rename: { name, new_name: newName.value().trim() } } }];
-  openDialog({ title: `Rename ${name}`, verb: "Rename the share", form: newName.element, changes, next: address("shares") });
+  openDialog({
+    title: `Rename ${name}`,
+    verb: "Rename the share",
+    form: newName.element,
+    changes,
+    next: address("shares"),
+  });
 }
 
 /** @param {Share} share */
 function remove({ name }) {
   const changes = () => [{ share: { remove: { name } } }];
-  openDialog({ title: `Remove ${name}`, verb: "Remove the share", isDestructive: true, changes, next: address("shares") });
+  openDialog({
+    title: `Remove ${name}`,
+    verb: "Remove the share",
+    isDestructive: true,
+    changes,
+    next: address("shares"),
+  });
 }
 
 /** @param {Share} share @param {import("../main.js").Overview} overview */
@@ -28,7 +40,10 @@ function settings(share, overview) {
   const { name, options, row } = share;
   const server = overview.addresses[0]?.id ?? location.hostname;
   const limit = (/** @type {string} */ text) => (text === "none" ? "None" : text.replace(/(\d)(\D)/, "$1 $2"));
-  const related = [link(address("space", { share: name }), "What takes the space"), link(address("restore", { share: name }), "Restore files")];
+  const related = [
+    link(address("space", { share: name }), "What takes the space"),
+    link(address("restore", { share: name }), "Restore files"),
+  ];
   return card(
     "Settings",
     button("Edit", () => editShare(share)),
@@ -41,7 +56,12 @@ function settings(share, overview) {
       ["In use", row.space && meter(row.space)],
       ["Home directories", options.home_directories && `Yes. Limit of each: ${limit(options.home_limit)}`],
       ["Recycle bin", options.recycle_days > 0 ? count(options.recycle_days, "day") : "None"],
-      ["Options", SWITCHES.filter(([option]) => options[option]).map(([, label]) => label).join(", ")],
+      [
+        "Options",
+        SWITCHES.filter(([option]) => options[option])
+          .map(([, label]) => label)
+          .join(", "),
+      ],
     ]),
     h("p.links", {}, related),
   );
@@ -50,14 +70,28 @@ function settings(share, overview) {
 /** @param {Share} share */
 function rights(share) {
   /** @param {string} title @param {string} verb @param {string[]} names @param {string} right */
-  const confirm = (title, verb, names, right) => () => openDialog({ title, verb, isDestructive: true, changes: () => [rightsChange(share, names, right)] });
+  const confirm = (title, verb, names, right) => () =>
+    openDialog({ title, verb, isDestructive: true, changes: () => [rightsChange(share, names, right)] });
   const rows = share.entries.map((entry) => {
     const label = RIGHTS.find(([right]) => right === entry.right)?.[1] ?? `Special (${entry.right})`;
-    const actions = [button("Change", () => editRights(share, entry)), button("Remove", confirm(`Remove the entry of ${entry.name}`, "Remove the entry", [entry.name], "revoke"))];
-    return { key: entry.name, cells: [entry.name, badge(label, entry.right === "deny" ? "critical" : "neutral")], actions };
+    const actions = [
+      button("Change", () => editRights(share, entry)),
+      button("Remove", confirm(`Remove the entry of ${entry.name}`, "Remove the entry", [entry.name], "revoke")),
+    ];
+    return {
+      key: entry.name,
+      cells: [entry.name, badge(label, entry.right === "deny" ? "critical" : "neutral")],
+      actions,
+    };
   });
-  const open = rows.length > 0 && button("Open to all", confirm(`Open ${share.name} to all users`, "Remove all entries", [], "open"));
-  return card("Who may use it", [open, button("Add entry", () => editRights(share))], table("rights", ["User or group", "Right"], rows, "Every user may use this share."));
+  const open =
+    rows.length > 0 &&
+    button("Open to all", confirm(`Open ${share.name} to all users`, "Remove all entries", [], "open"));
+  return card(
+    "Who may use it",
+    [open, button("Add entry", () => editRights(share))],
+    table("rights", ["User or group", "Right"], rows, "Every user may use this share."),
+  );
 }
 
 /** @type {import("../main.js").View<Share>} */
@@ -66,5 +100,9 @@ export const share = {
   title: ({ parameters }) => parameters.get("name") ?? "",
   load: ({ parameters }) => call({ share: parameters.get("name") ?? "" }),
   actions: (share) => [button("Rename", () => rename(share)), button("Remove share", () => remove(share))],
-  render: (share, { overview }) => [share.row.problems.map((problem) => notice(problem)), settings(share, overview), rights(share)],
+  render: (share, { overview }) => [
+    share.row.problems.map((problem) => notice(problem)),
+    settings(share, overview),
+    rights(share),
+  ],
 };

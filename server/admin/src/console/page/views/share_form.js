@@ -25,7 +25,12 @@ const DEFAULTS = {
 };
 
 /** @type {[string, string][]} */
-export const RIGHTS = [["read", "Read"], ["change", "Read and write"], ["full", "Full control"], ["deny", "No access"]];
+export const RIGHTS = [
+  ["read", "Read"],
+  ["change", "Read and write"],
+  ["full", "Full control"],
+  ["deny", "No access"],
+];
 
 /** @type {[keyof Options, string][]} */
 export const SWITCHES = [
@@ -38,7 +43,12 @@ export const SWITCHES = [
 
 /** `value` returns only the options that the user has changed. @param {Options} initial */
 function optionFields(initial) {
-  const days = textField("Days in the recycle bin", { type: "number", min: 1, value: initial.recycle_days || "", placeholder: "No recycle bin" });
+  const days = textField("Days in the recycle bin", {
+    type: "number",
+    min: 1,
+    value: initial.recycle_days || "",
+    placeholder: "No recycle bin",
+  });
   const homes = checkbox("Give each user a home directory", initial.home_directories);
   const homeLimit = sizeField("Limit of each home directory", initial.home_limit);
   const showHomeLimit = () => void (homeLimit.element.hidden = !homes.value());
@@ -53,7 +63,8 @@ function optionFields(initial) {
     home_limit: { element: homeLimit.element, value: () => (homes.value() ? homeLimit.value() : "none") },
     ...Object.fromEntries(SWITCHES.map(([name, label]) => [name, checkbox(label, Boolean(initial[name]))])),
   };
-  const values = () => Object.entries(fields).map(([name, field]) => /** @type {[keyof Options, unknown]} */ ([name, field.value()]));
+  const values = () =>
+    Object.entries(fields).map(([name, field]) => /** @type {[keyof Options, unknown]} */ ([name, field.value()]));
   return {
     common: [fields.comment.element, h("div.pair", {}, fields.size_limit.element, days.element)],
     rare: [homes.element, homeLimit.element, SWITCHES.map(([name]) => fields[name].element)],
@@ -72,7 +83,19 @@ export function addShare(overview) {
   const more = h("details", {}, h("summary", {}, "More options"), h("div.fields", {}, path.element, options.rare));
   const changes = () => {
     const rights = names.value().length > 0 ? { names: names.value(), right: right.value() } : null;
-    return [{ share: { add: { name: name.value().trim(), volume: volume.value(), path: path.value() || null, options: options.value(), rights } } }];
+    return [
+      {
+        share: {
+          add: {
+            name: name.value().trim(),
+            volume: volume.value(),
+            path: path.value() || null,
+            options: options.value(),
+            rights,
+          },
+        },
+      },
+    ];
   };
   const form = [name.element, volume.element, options.common, h("div.pair", {}, names.element, right.element), more];
   openDialog({ title: "Add share", verb: "Add the share", form, changes });
@@ -81,7 +104,8 @@ export function addShare(overview) {
 /** @param {Share} share */
 export function editShare({ name, revision, options: initial }) {
   const options = optionFields(initial);
-  const changes = () => (Object.keys(options.value()).length > 0 ? [{ share: { set: { name, revision, options: options.value() } } }] : []);
+  const changes = () =>
+    Object.keys(options.value()).length > 0 ? [{ share: { set: { name, revision, options: options.value() } } }] : [];
   openDialog({ title: `Settings of ${name}`, verb: "Save", form: [options.common, options.rare], changes });
 }
 
@@ -92,7 +116,12 @@ export const rightsChange = ({ name, rights_revision }, names, right) => ({
 
 /** @param {Share} share @param {Entry} [entry] The one to change. */
 export function editRights(share, entry) {
-  const names = namesField("Users and groups", ["groups", "users"], entry ? [entry.name] : [], "Everyone stands for all users.");
+  const names = namesField(
+    "Users and groups",
+    ["groups", "users"],
+    entry ? [entry.name] : [],
+    "Everyone stands for all users.",
+  );
   const right = choice("Their right", RIGHTS, entry?.right ?? "change");
   const changes = () => (names.value().length > 0 ? [rightsChange(share, names.value(), right.value())] : []);
   openDialog({ title: `Rights to ${share.name}`, verb: "Save", form: [names.element, right.element], changes });

@@ -8,12 +8,21 @@ import { addShare } from "./share_form.js";
 export const shares = {
   title: () => "Shares",
   load: ({ query }) => call({ shares: query }),
-  actions: (_, { overview }) => overview.role === "administrator" && button("Add share", () => addShare(overview), "primary"),
+  actions: (_, { overview }) =>
+    overview.role === "administrator" && button("Add share", () => addShare(overview), "primary"),
   render(page, context) {
     const rows = page.rows.map(({ id, cells: [name, directory, isAvailable, free], problems, space }) => {
       const title = context.overview.role === "administrator" ? link(address("share", { name: id }), name) : name;
       return { key: id, cells: [title, directory, isAvailable, free, space && meter(space)], problems };
     });
-    return card("", null, paged(context, page, table("shares", ["Share", "Directory", "Continuously available", "Free", "Use of its limit"], rows)));
+    return card(
+      "",
+      null,
+      paged(
+        context,
+        page,
+        table("shares", ["Share", "Directory", "Continuously available", "Free", "Use of its limit"], rows),
+      ),
+    );
   },
 };

@@ -24,16 +24,28 @@ const change = (volume, action) => [{ snapshot: { volume, action } }];
 function takeSnapshot(overview) {
   const volume = volumeField(overview);
   const form = !volume.element.hidden && volume.element;
-  openDialog({ title: "Take a snapshot", verb: "Take the snapshot", form, changes: () => change(volume.value(), "create") });
+  openDialog({
+    title: "Take a snapshot",
+    verb: "Take the snapshot",
+    form,
+    changes: () => change(volume.value(), "create"),
+  });
 }
 
 /** @param {Overview} overview @param {Schedule} [schedule] The one to change. */
 function editSchedule(overview, schedule) {
   const volume = volumeField(overview);
   const intervals = schedule ? [schedule.interval_seconds] : INTERVALS;
-  const interval = choice("Take a snapshot", intervals.map((seconds) => [String(seconds), every(seconds)]), "86400");
+  const interval = choice(
+    "Take a snapshot",
+    intervals.map((seconds) => [String(seconds), every(seconds)]),
+    "86400",
+  );
   const keep = textField("Snapshots to keep", { type: "number", min: 1, required: true, value: schedule?.keep ?? 30 });
-  const changes = () => change(schedule?.volume ?? volume.value(), { schedule: { interval_seconds: Number(interval.value()), keep: Number(keep.value()) } });
+  const changes = () =>
+    change(schedule?.volume ?? volume.value(), {
+      schedule: { interval_seconds: Number(interval.value()), keep: Number(keep.value()) },
+    });
   const form = [!schedule && volume.element, h("div.pair", {}, interval.element, keep.element)];
   openDialog({ title: schedule ? "Edit schedule" : "Add schedule", verb: "Save", form, changes });
 }
@@ -49,7 +61,11 @@ function editSnapshot({ volume, name, note, kept }) {
   const newNote = textField("Note", { value: note });
   const isKept = checkbox("Keep it: nothing can delete it", kept);
   const changes = () => {
-    const annotate = { name, note: newNote.value() === note ? null : newNote.value(), kept: isKept.value() === kept ? null : !kept };
+    const annotate = {
+      name,
+      note: newNote.value() === note ? null : newNote.value(),
+      kept: isKept.value() === kept ? null : !kept,
+    };
     return annotate.note === null && annotate.kept === null ? [] : change(volume, { annotate });
   };
   openDialog({ title: `Edit ${name}`, verb: "Save", form: [newNote.element, isKept.element], changes });
@@ -57,14 +73,20 @@ function editSnapshot({ volume, name, note, kept }) {
 
 /** @param {Snapshot} snapshot */
 function deleteSnapshot({ volume, name }) {
-  openDialog({ title: `Delete ${name}`, verb: "Delete the snapshot", isDestructive: true, changes: () => change(volume, { delete: { name } }) });
+  openDialog({
+    title: `Delete ${name}`,
+    verb: "Delete the snapshot",
+    isDestructive: true,
+    changes: () => change(volume, { delete: { name } }),
+  });
 }
 
 /** @param {Snapshot} snapshot @returns {import("../widgets.js").Row} */
 function snapshotRow(snapshot) {
   const { volume, name, origin, status, note, kept, omissions } = snapshot;
   const time = timeOfSnapshot(name);
-  const title = status === "ready" ? link(address("restore", { volume, snapshot: name }), dateAndTime(time)) : dateAndTime(time);
+  const title =
+    status === "ready" ? link(address("restore", { volume, snapshot: name }), dateAndTime(time)) : dateAndTime(time);
   const marks = [status !== "ready" && badge(status, "warning"), kept && badge("Kept", "good"), note && ` ${note}`];
   return {
     key: `${volume} ${name}`,
@@ -83,17 +105,44 @@ export const snapshots = {
     const { overview, query } = context;
     const scheduleRows = schedules.map((schedule) => ({
       key: `${schedule.volume} ${schedule.interval_seconds}`,
-      cells: [every(schedule.interval_seconds), schedule.keep, schedule.volume, schedule.due ? badge("Due", "warning") : badge("Up to date", "good")],
-      actions: [button("Edit", () => editSchedule(overview, schedule)), button("Remove", () => removeSchedule(schedule))],
+      cells: [
+        every(schedule.interval_seconds),
+        schedule.keep,
+        schedule.volume,
+        schedule.due ? badge("Due", "warning") : badge("Up to date", "good"),
+      ],
+      actions: [
+        button("Edit", () => editSchedule(overview, schedule)),
+        button("Remove", () => removeSchedule(schedule)),
+      ],
     }));
-    const found = snapshots.filter(({ name, origin, note }) => `${name} ${origin} ${note}`.toLowerCase().includes(query.filter.toLowerCase()));
+    const found = snapshots.filter(({ name, origin, note }) =>
+      `${name} ${origin} ${note}`.toLowerCase().includes(query.filter.toLowerCase()),
+    );
     found.sort((a, b) => b.name.localeCompare(a.name));
     const pages = Math.max(Math.ceil(found.length / PAGE_ROWS), 1);
     const page = Math.min(query.page, pages - 1);
     const rows = found.slice(page * PAGE_ROWS, (page + 1) * PAGE_ROWS).map(snapshotRow);
     return [
-      card("Schedules", button("Add schedule", () => editSchedule(overview)), table("schedules", ["Interval", "Keeps", "Volume", "State"], scheduleRows, "No snapshots are taken automatically.")),
-      card("All snapshots", null, paged(context, { rows, total: found.length, page, pages }, table("snapshots", ["Taken", "Age", "Volume", "Origin", "Note"], rows))),
+      card(
+        "Schedules",
+        button("Add schedule", () => editSchedule(overview)),
+        table(
+          "schedules",
+          ["Interval", "Keeps", "Volume", "State"],
+          scheduleRows,
+          "No snapshots are taken automatically.",
+        ),
+      ),
+      card(
+        "All snapshots",
+        null,
+        paged(
+          context,
+          { rows, total: found.length, page, pages },
+          table("snapshots", ["Taken", "Age", "Volume", "Origin", "Note"], rows),
+        ),
+      ),
     ];
   },
 };

@@ -24,7 +24,10 @@ const sum = (sizes) => sizes.reduce((/** @type {number} */ total, bytes) => tota
 /** @param {Measurement} measurement @param {URLSearchParams} parameters */
 function gaps({ failures, is_complete }, parameters) {
   const longer = link(address("space", { ...Object.fromEntries(parameters), thorough: 1 }), "Measure all files");
-  return [failures.map((failure) => notice(failure)), !is_complete && h("p.notice.neutral", {}, "Some sizes are unknown, because they take longer to measure. ", longer)];
+  return [
+    failures.map((failure) => notice(failure)),
+    !is_complete && h("p.notice.neutral", {}, "Some sizes are unknown, because they take longer to measure. ", longer),
+  ];
 }
 
 /** @param {Usage} usage */
@@ -44,20 +47,41 @@ function bar({ total_bytes, available_bytes, replaced_bytes, shares, snapshots }
     left -= part;
     return { name, bytes: part };
   });
-  const all = [...parts.reverse().map((part, index) => ({ ...part, colour: `colour${index}` })), { name: "Other", bytes: left, colour: "other" }, { name: "Free", bytes: available_bytes, colour: "free" }];
+  const all = [
+    ...parts.reverse().map((part, index) => ({ ...part, colour: `colour${index}` })),
+    { name: "Other", bytes: left, colour: "other" },
+    { name: "Free", bytes: available_bytes, colour: "free" },
+  ];
   const shown = all.filter(({ bytes }) => bytes > 0);
   return [
-    h("div.stack", { "aria-hidden": "true" }, shown.map(({ bytes, colour }) => h(`span.${colour}`, { style: `flex-grow: ${(1000 * bytes) / total_bytes}` }))),
-    h("ul.legend", {}, shown.map(({ name, bytes, colour }) => h("li", {}, h(`i.${colour}`), `${name} `, h("b", {}, size(bytes))))),
+    h(
+      "div.stack",
+      { "aria-hidden": "true" },
+      shown.map(({ bytes, colour }) => h(`span.${colour}`, { style: `flex-grow: ${(1000 * bytes) / total_bytes}` })),
+    ),
+    h(
+      "ul.legend",
+      {},
+      shown.map(({ name, bytes, colour }) => h("li", {}, h(`i.${colour}`), `${name} `, h("b", {}, size(bytes)))),
+    ),
   ];
 }
 
 /** @param {Usage} usage @param {URLSearchParams} parameters */
 function volumeCard(usage, parameters) {
   const shares = usage.shares.toSorted((a, b) => (b.used_bytes ?? -1) - (a.used_bytes ?? -1));
-  const parts = shares.map(({ share, used_bytes }) => ({ name: share, bytes: used_bytes ?? 0, href: address("space", { share }) }));
-  const shareRows = shares.map(({ share, used_bytes, recycled_bytes }, index) => ({ key: share, cells: [link(parts[index].href, share), size(used_bytes), recycled_bytes ? size(recycled_bytes) : ""] }));
-  const largest = usage.snapshots.filter(({ frees_bytes }) => frees_bytes).sort((a, b) => Number(b.frees_bytes) - Number(a.frees_bytes));
+  const parts = shares.map(({ share, used_bytes }) => ({
+    name: share,
+    bytes: used_bytes ?? 0,
+    href: address("space", { share }),
+  }));
+  const shareRows = shares.map(({ share, used_bytes, recycled_bytes }, index) => ({
+    key: share,
+    cells: [link(parts[index].href, share), size(used_bytes), recycled_bytes ? size(recycled_bytes) : ""],
+  }));
+  const largest = usage.snapshots
+    .filter(({ frees_bytes }) => frees_bytes)
+    .sort((a, b) => Number(b.frees_bytes) - Number(a.frees_bytes));
   const snapshotRows = largest.slice(0, LARGEST_SNAPSHOTS).map(({ name, is_of_backup, frees_bytes }) => ({
     key: name,
     cells: [is_of_backup ? "The backup's snapshot" : dateAndTime(timeOfSnapshot(name)), size(frees_bytes)],
@@ -69,7 +93,8 @@ function volumeCard(usage, parameters) {
     gaps(usage, parameters),
     treemap(parts),
     table(`share-sizes-${usage.volume}`, ["Share", "Size", "In recycle bins"], shareRows),
-    snapshotRows.length > 0 && table(`snapshot-sizes-${usage.volume}`, ["Largest snapshots", "Deleting it frees"], snapshotRows),
+    snapshotRows.length > 0 &&
+      table(`snapshot-sizes-${usage.volume}`, ["Largest snapshots", "Deleting it frees"], snapshotRows),
   );
 }
 
@@ -77,8 +102,15 @@ function volumeCard(usage, parameters) {
 function folderCard(sizes, parameters) {
   const share = parameters.get("share") ?? "";
   const path = parameters.get("path") ?? "";
-  const parts = sizes.folders.map(({ name, bytes }) => ({ name, bytes: bytes ?? 0, href: address("space", { share, path: path ? `${path}/${name}` : name }) }));
-  const rows = sizes.folders.map(({ name, bytes }, index) => ({ key: name, cells: [link(parts[index].href, name), size(bytes)] }));
+  const parts = sizes.folders.map(({ name, bytes }) => ({
+    name,
+    bytes: bytes ?? 0,
+    href: address("space", { share, path: path ? `${path}/${name}` : name }),
+  }));
+  const rows = sizes.folders.map(({ name, bytes }, index) => ({
+    key: name,
+    cells: [link(parts[index].href, name), size(bytes)],
+  }));
   return card(
     "",
     null,
@@ -99,7 +131,13 @@ export const space = {
     const share = parameters.get("share");
     // The volume of a question about a share is that of the share.
     if (share) return askVolume(0, { folders: { share, path: parameters.get("path") ?? "", walk_millis } }, signal);
-    return Promise.all(overview.volumes.map(async ({ id }) => ({ volume: Number(id), ...(await askVolume(Number(id), { space: { walk_millis } }, signal)) })));
+    return Promise.all(
+      overview.volumes.map(async ({ id }) => ({
+        volume: Number(id),
+        ...(await askVolume(Number(id), { space: { walk_millis } }, signal)),
+      })),
+    );
   },
-  render: (data, { parameters }) => (Array.isArray(data) ? data.map((usage) => volumeCard(usage, parameters)) : folderCard(data, parameters)),
+  render: (data, { parameters }) =>
+    Array.isArray(data) ? data.map((usage) => volumeCard(usage, parameters)) : folderCard(data, parameters),
 };
