@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Callable
 from typing import Protocol
 
-from playwright.sync_api import Route, expect
+from playwright.sync_api import Error, Route, expect
 
 from ..share_clients import PASSWORD, USER
 from ..waiting import until
@@ -77,7 +77,13 @@ class Story:
     @staticmethod
     def deliver(route: Route) -> None:
         def is_accepted() -> bool:
-            return route.fetch().status != 503
+            try:
+                return route.fetch().status != 503
+            except Error as error:
+                # A drain can take the address from the node before the node has replied.
+                if not re.search("ECONNRESET|socket hang up|Timeout", error.message):
+                    raise
+                return True
 
         until("the node accepts the change", is_accepted)
 

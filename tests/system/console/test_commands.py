@@ -65,6 +65,7 @@ def account_and_share_changes(server: Server) -> Iterator[dict]:
     yield account("add_user", name=USER, password=PASSWORD)
     yield account("add_group", name=GROUP)
     yield account("change_members", group=GROUP, added=[USER], removed=[])
+    yield account("change_members", group="Administrators", added=[USER], removed=[])
     yield account("set_disabled", name=USER, disabled=True)
     yield account("set_disabled", name=USER, disabled=False)
     options = {"comment": '-"a" \\ $b', "size_limit": "1.5GiB", "recycle_days": 7, "encrypt": True, "unlisted": True}
