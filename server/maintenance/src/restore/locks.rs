@@ -7,7 +7,7 @@ use anyhow::bail;
 use holdfast_system::evictable_lock::EvictableLock;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::progress_poller::ProgressPoller;
-use holdfast_vfs::local::restore::{RestoreDirectory, open_directory};
+use holdfast_vfs::local::restore::{RestoreDirectory, open_directory, stat_entry};
 use holdfast_vfs::name_rules::{RESTORES_DIRECTORY, STAGING_DIRECTORY};
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
@@ -53,6 +53,9 @@ fn wait_for_storage_lock(
 
 /// For a restore that will refill a directory. The caller has the restore lock, without which no further backup begins.
 pub fn wait_for_live_backup(root: BorrowedFd<'_>) -> CommandResult {
+    if stat_entry(open_directory(root, RESTORES_DIRECTORY)?, REFILL_LOCK)?.is_none() {
+        return Ok(());
+    }
     let activity = "waiting for the end of a backup, which has no snapshot and would copy half of this restore";
     wait_for_storage_lock(root, REFILL_LOCK, activity).map(drop)
 }
