@@ -115,6 +115,7 @@ def test_commands_work_on_a_host_without_the_volume(servers):
         assert row[field] > 0
     remotely(node, "snapshot", "delete", snapshot, "--yes")
     assert remotely(node, "snapshot", "list") == ""
+    assert "every 1d" in remotely(node, "snapshot", "schedule", "--every", "1d", "--keep", "2")
 
     records = map(json.loads, (node.cluster.data_directory(2) / "audit/audit.jsonl").read_text().splitlines())
     jobs = [record for record in records if "through node 3" in record.get("change", "")]
