@@ -114,6 +114,7 @@ const NODE_LAYERS: &[&str] = &[
     "tunnel_cache",
     "offload_tokens",
     "connection session",
+    "home_budget",
     "home_directories",
     "time_machine",
     "planned_stop",

@@ -68,7 +68,7 @@ pub use names::{
 };
 pub use passwords::{InvalidPassword, check_password};
 pub use peer_responder::AdminPeerResponder;
-pub use restores::home_directory_name;
+pub use restores::{BESIDE_REMEDY, home_directory_name};
 pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
 pub use share_revision::CHANGED_MEANWHILE;
 pub use share_storage::observation::monitor_shares;

@@ -25,6 +25,9 @@ use super::volumes::mounted_volume;
 const LISTED_OPENS_MAX: usize = 10;
 const SHOWN_PATH_CHARS_MAX: usize = 100;
 
+/// The end of the refusal that lists open files.
+pub const BESIDE_REMEDY: &str = ". Or restore with --beside";
+
 /// The name of a user's directory in a share of home directories. None if no user can have that name.
 pub fn home_directory_name(policy: &pb::SharePolicy, user: &str) -> Option<String> {
     let policy = SharePolicy { home_domain: policy.home_domain.clone(), ..SharePolicy::default() };
@@ -98,6 +101,7 @@ fn in_use(state: &ClusterState, opens: &BTreeSet<OpenId>) -> Status {
     }
     Status::failed_precondition(
         message
-            + "Ask the users to close them, or run `holdfast file close NUMBER`. Or restore with --beside",
+            + "Ask the users to close them, or run `holdfast file close NUMBER`"
+            + BESIDE_REMEDY,
     )
 }

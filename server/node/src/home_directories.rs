@@ -3,10 +3,15 @@
 use holdfast_cluster::command::{SharePolicy, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_proto::types::{AccessMask, FoldedName};
-use holdfast_vfs::{CreateParams, DirRef, Vfs, VfsResult, check_name};
+use holdfast_vfs::name_rules::is_internal_directory;
+use holdfast_vfs::{
+    CreateParams, DirRef, FileKind, OpenAccess, Vfs, VfsResult, VolumePath, check_name,
+};
 
 use crate::session::{Session, owner_of_new_files};
-use crate::{Node, managed_directories};
+use crate::{Node, managed_directories, recycle_bin};
+
+const LISTING_BATCH: usize = 1_024;
 
 /// `jane` for a user of the cluster, and `jane@example` for `EXAMPLE\jane`. Users of the cluster have no `@` in their names.
 ///
@@ -35,6 +40,32 @@ pub fn home_name(policy: &SharePolicy, user: &str) -> VfsResult<String> {
             directory_name(name)
         }
         _ => directory_name(user),
+    }
+}
+
+/// False for the subdirectories of a share of home directories that belong to the server, or to the storage.
+pub fn is_home(share_path: &str, name: &str) -> bool {
+    let is_of_volume = share_path.is_empty() && (name.starts_with('.') || name == "lost+found");
+    !(is_of_volume || is_internal_directory(name) || recycle_bin::is_bin_name(name))
+}
+
+/// The paths of the home directories in the directory of a share. The caller must have passed the gate.
+pub async fn list(node: &Node, vfs: &dyn Vfs, share: &VolumePath) -> VfsResult<Vec<VolumePath>> {
+    let root = vfs.share_root(node.issuer(), share).await?;
+    let opened = vfs.open(node.issuer(), &root.file_ref(), OpenAccess::METADATA).await?;
+    let mut homes = Vec::new();
+    let mut last: Option<String> = None;
+    loop {
+        let listing = opened.list(last.as_deref(), LISTING_BATCH).await?;
+        for entry in listing.entries {
+            if entry.stat.kind == FileKind::Directory && is_home(share.as_str(), &entry.name) {
+                homes.push(share.join(&entry.name));
+            }
+            last = Some(entry.name);
+        }
+        if listing.is_at_end {
+            return Ok(homes);
+        }
     }
 }
 

@@ -12,6 +12,7 @@ pub mod duties;
 pub mod faults;
 pub mod framing;
 pub mod gate;
+pub mod home_budget;
 pub mod home_directories;
 pub mod limits;
 pub mod locations;

@@ -13,6 +13,8 @@ pub struct DirectoryQuota {
     pub used: u64,
     /// False while btrfs calls its quotas inconsistent. `used` is unreliable then, and the limit may have no effect.
     pub is_counted: bool,
+    /// True on CephFS. Elsewhere, a directory with a quota of its own does not count for the quota of one above it.
+    pub covers_nested: bool,
 }
 
 /// Why a directory has no quota, or cannot get one.
@@ -45,15 +47,24 @@ impl DirectoryQuota {
             .is_some_and(|limit| (bytes..bytes.saturating_add(BLOCK_BYTES_MAX)).contains(&limit))
     }
 
+    /// True if the quota is that of a limit of `bytes`, or lower.
+    pub fn is_within(&self, bytes: u64) -> bool {
+        self.limit.is_some_and(|limit| limit < bytes.saturating_add(BLOCK_BYTES_MAX))
+    }
+
     /// True if the directory has no limit, and a first one of `bytes` would refuse all writes at once.
     pub fn would_newly_exceed(&self, bytes: u64) -> bool {
         self.limit.is_none() && self.used > bytes
     }
 
-    /// The bytes in use according to a query. 0 without a quota, because only a walk of the whole tree could count them.
-    pub fn usage(queried: Result<DirectoryQuota, QuotaError>) -> Result<u64, VfsError> {
+    /// The part of a directory's `limit` that is not free according to a query. 0 without a quota, because only a walk of the
+    /// whole tree could count the bytes.
+    pub fn usage(queried: Result<DirectoryQuota, QuotaError>, limit: u64) -> Result<u64, VfsError> {
         match queried {
-            Ok(quota) => Ok(quota.used),
+            // A quota is below its limit by what home directories with quotas of their own take of their share's limit.
+            Ok(quota) => {
+                Ok(quota.used.saturating_add(limit.saturating_sub(quota.limit.unwrap_or(limit))))
+            }
             Err(QuotaError::Storage(error)) => Err(error),
             Err(_) => Ok(0),
         }

@@ -116,8 +116,10 @@ async fn measure(node: &Node, share: &pb::Share) -> Result<ShareSpace, VfsError>
         return Ok(ShareSpace { sizes, quota: None });
     };
     let queried = namespace.quota(node.issuer(), &path).await;
-    let quota = queried.as_ref().ok().map(|quota| (quota.used, limit));
-    Ok(ShareSpace { sizes: sizes.within_limit(limit, DirectoryQuota::usage(queried)?), quota })
+    let has_quota = queried.is_ok();
+    let used = DirectoryQuota::usage(queried, limit)?;
+    let quota = has_quota.then_some((used, limit));
+    Ok(ShareSpace { sizes: sizes.within_limit(limit, used), quota })
 }
 
 /// `space` is `None` if another host has the volume.

@@ -40,6 +40,16 @@ pub(crate) fn problem(condition: &pb::ShareCondition) -> Problem {
                 with_full_stop(&reason)
             ),
         ),
+        Kind::HomesUnenforced => (
+            Urgency::Risk,
+            format!(
+                "share \"{name}\" has home directories whose limits are NOT enforced: {reason}"
+            ),
+            format!(
+                "In share \"{name}\", the limits of home directories are NOT enforced: {}",
+                with_full_stop(&reason)
+            ),
+        ),
         Kind::StaleQuota => (
             Urgency::Risk,
             format!("share directory \"/{path}\" of volume {volume} still has a quota: {reason}"),

@@ -32,6 +32,7 @@ impl pb::JobRequest {
         match self.kind.as_ref()? {
             Kind::Restore(job) => Some(&job.share),
             Kind::Browse(job) => Some(&job.share),
+            Kind::ConvertShare(name) => Some(name),
             Kind::MeasureFolders(job) => Some(&job.share),
             Kind::UndoRestore(_)
             | Kind::DeleteReplaced(_)
@@ -45,6 +46,7 @@ impl pb::JobRequest {
     pub(super) fn audit_action(&self) -> Option<AdminAction> {
         let (event, detail) = match self.kind.as_ref()? {
             Kind::Restore(job) => ("restore", describe_restore(job)),
+            Kind::ConvertShare(name) => ("convert share", name.clone()),
             Kind::UndoRestore(name) => ("undo restore", name.clone()),
             Kind::DeleteReplaced(name) => ("delete replaced files", name.clone()),
             Kind::ListReplaced(_)

@@ -75,7 +75,9 @@ impl AdminService {
         let mut reply = pb::AwaitLimitsReply::default();
         for &volume in &self.volumes {
             let limited = state.configured_shares().map(|share| &share.settings).filter(|share| {
-                share.volume == volume && share.policy.size_limit.is_some() && is_named(&share.name)
+                share.volume == volume
+                    && share.policy.size_limit.or(share.policy.home_limit).is_some()
+                    && is_named(&share.name)
             });
             let mut limited: Vec<&ShareSettings> = limited.collect();
             let found = match self.check_until(volume, deadline).await {
@@ -102,12 +104,12 @@ impl AdminService {
                     continue;
                 }
                 reply.warnings.push(share_problem(condition).advice);
-                if matches!(kind, ConditionKind::Unenforced | ConditionKind::MissingDirectory) {
+                let is_unenforced =
+                    matches!(kind, ConditionKind::Unenforced | ConditionKind::HomesUnenforced);
+                if is_unenforced || kind == ConditionKind::MissingDirectory {
                     limited.retain(|share| share.name != condition.share);
                 }
-                if matches!(kind, ConditionKind::Unenforced | ConditionKind::StaleQuota)
-                    && !found.has_service
-                {
+                if (is_unenforced || kind == ConditionKind::StaleQuota) && !found.has_service {
                     reply.volumes_without_service.push(volume.0);
                 }
             }

@@ -4,6 +4,7 @@
 //! (`observation`). The root service of its host sets the quotas (`orders`, `watch`). Other nodes ask that node.
 
 mod directory;
+pub(crate) mod homes;
 pub(crate) mod observation;
 pub(crate) mod orders;
 pub(crate) mod watch;

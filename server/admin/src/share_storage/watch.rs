@@ -3,6 +3,7 @@
 //! All of this is in memory. A node that starts, or gets a volume, knows of no pass, and so asks for one.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::state::ClusterState;
@@ -10,13 +11,16 @@ use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::orders::wanted_limits;
+use super::homes::HomeSurvey;
+use super::orders::{wanted_homes, wanted_limits};
 use crate::pb::{self, share_condition::Kind};
 
 /// The service asks for orders, or reports progress, more often than this.
 const SERVICE_SILENCE_MAX: Duration = Duration::from_secs(12);
 /// The pause before a pass is repeated for the same orders.
 const RETRY_INTERVAL: Duration = Duration::from_secs(8);
+/// The same pause while home directories appear, or use up their share's limit.
+const HOMES_INTERVAL: Duration = Duration::from_secs(2);
 /// The conditions travel with every contact between two nodes.
 const REPORTED_CONDITIONS_MAX: usize = 50;
 
@@ -44,6 +48,10 @@ pub(super) struct VolumeWatch {
     /// What a running pass has reported last, and when.
     progress: Option<(String, Duration)>,
     conditions: Vec<pb::ShareCondition>,
+    /// Since when the quotas of home directories have needed a pass.
+    pub homes_due_since: Option<Duration>,
+    /// The latest survey of the home directories in each directory, and until when it stands.
+    pub home_surveys: BTreeMap<String, (Arc<HomeSurvey>, Duration)>,
 }
 
 impl VolumeWatch {
@@ -85,6 +93,8 @@ impl LimitWatch {
             watch.generation += 1;
             for change in changes {
                 watch.obstacles.remove(&change.path);
+                watch.obstacles.remove(&pb::LimitOrder::path_of_homes(&change.path));
+                watch.home_surveys.remove(&change.path);
                 watch.changes.insert(change.path.clone(), change.clone());
             }
         });
@@ -97,12 +107,32 @@ impl LimitWatch {
     /// A quota that an administrator sets there later is then not taken for Holdfast's.
     pub(super) fn forget_removal(&self, volume: VolumeId, path: &str) {
         self.change(volume, |watch| {
-            watch.changes.retain(|_, change| change.path != path || change.limit.is_some());
+            watch.changes.retain(|_, change| {
+                change.path != path || change.limit.is_some() || change.has_homes
+            });
         });
     }
 
     pub(super) fn set_conditions(&self, volume: VolumeId, conditions: Vec<pb::ShareCondition>) {
         self.change(volume, |watch| watch.conditions = conditions);
+    }
+
+    pub(super) fn keep_survey(
+        &self,
+        volume: VolumeId,
+        path: &str,
+        survey: Arc<HomeSurvey>,
+        until: Duration,
+    ) {
+        self.change(volume, |watch| {
+            drop(watch.home_surveys.insert(path.to_owned(), (survey, until)))
+        });
+    }
+
+    pub(super) fn set_homes_due(&self, volume: VolumeId, is_due: bool, now: Duration) {
+        self.change(volume, |watch| {
+            watch.homes_due_since = is_due.then(|| watch.homes_due_since.unwrap_or(now))
+        });
     }
 
     /// What is known about the other volumes would be outdated when they return.
@@ -121,7 +151,8 @@ impl LimitWatch {
     pub(crate) fn orders(&self, state: &ClusterState, volume: VolumeId) -> pb::LimitOrders {
         let VolumeWatch { generation, mut changes, .. } = self.of(volume);
         let wanted = wanted_limits(state, volume);
-        for path in wanted.keys() {
+        let homes = wanted_homes(state, volume);
+        for path in wanted.keys().chain(homes.keys()) {
             let unchanged = || pb::LimitOrder { path: path.clone(), ..Default::default() };
             changes.entry(path.clone()).or_insert_with(unchanged);
         }
@@ -129,7 +160,14 @@ impl LimitWatch {
         let current = |change: pb::LimitOrder| {
             let limit = wanted.get(&change.path).copied();
             let is_confirmed = change.is_confirmed && change.limit == limit;
-            pb::LimitOrder { limit, is_confirmed, ..change }
+            let home_limit = homes.get(&change.path).copied();
+            pb::LimitOrder {
+                limit,
+                is_confirmed,
+                has_homes: home_limit.is_some(),
+                home_limit: home_limit.flatten(),
+                ..change
+            }
         };
         let orders = changes.into_values().map(current).collect();
         pb::LimitOrders { volume: volume.0, generation, orders }
@@ -143,8 +181,10 @@ impl LimitWatch {
         let is_unfinished = watch.conditions.iter().any(differs)
             || !watch.obstacles.is_empty()
             || !watch.failure.is_empty();
-        let has_paused = watch.last_pass.as_ref().is_none_or(|(_, at)| now >= *at + RETRY_INTERVAL);
-        watch.is_behind(&wanted_limits(state, volume)) || is_unfinished && has_paused
+        let has_paused = |pause| watch.last_pass.as_ref().is_none_or(|(_, at)| now >= *at + pause);
+        watch.is_behind(&wanted_limits(state, volume))
+            || is_unfinished && has_paused(RETRY_INTERVAL)
+            || watch.homes_due_since.is_some() && has_paused(HOMES_INTERVAL)
     }
 
     pub(crate) fn record_pass(&self, pass: pb::LimitPass, now: Duration) {
@@ -161,6 +201,10 @@ impl LimitWatch {
             if failure.is_empty() && orders.generation == watch.generation {
                 watch.changes.retain(|path, _| obstacles.contains_key(path));
             }
+            if failure.is_empty() {
+                watch.homes_due_since = None;
+            }
+            watch.home_surveys.clear();
             watch.obstacles = obstacles;
             watch.failure = failure;
             watch.last_pass = Some((orders, now));

@@ -2,6 +2,7 @@
 
 mod access;
 mod announce;
+mod convert;
 mod host_options;
 pub(crate) mod limits;
 mod list;
@@ -47,7 +48,7 @@ pub enum ShareCommand {
     #[command(
         aliases = ["change", "modify"],
         long_about = "Change settings of a share. Settings that you do not name stay as they are.\n\n\
-        A change applies to clients that connect to the share from now on; --fencing, --size-limit, DFS links and \
+        A change applies to clients that connect to the share from now on; --fencing, size limits, DFS links and \
         the recycle bin apply at once. To make all \
         clients reconnect, drain and resume the nodes one after the other (`holdfast node drain`, `holdfast node \
         resume`).\n\n\
@@ -84,6 +85,9 @@ pub enum ShareCommand {
     /// Rename a share. It keeps its files, entries and settings
     #[command(alias = "mv", long_about = rename::LONG_ABOUT)]
     Rename(rename::RenameShareArguments),
+    /// Make a share on btrfs a subvolume, so that it or its home directories can have size limits
+    #[command(long_about = convert::LONG_ABOUT)]
+    Convert(convert::ConvertShareArguments),
     /// Remove a share with its entries and settings. Its files stay
     #[command(aliases = ["delete", "rm"])]
     Remove {
@@ -270,20 +274,19 @@ enum FencingMode {
 }
 
 pub fn run(command: ShareCommand) -> CommandResult {
-    block_on(async {
-        match command {
-            ShareCommand::Add(arguments) => add(arguments).await,
-            ShareCommand::Set(arguments) => set(arguments).await,
-            ShareCommand::List(arguments) => list::run(arguments).await,
-            ShareCommand::Allow(arguments) => access::allow(arguments).await,
-            ShareCommand::Deny(arguments) => access::deny(arguments).await,
-            ShareCommand::Revoke(arguments) => access::revoke(arguments).await,
-            ShareCommand::Access(arguments) => access::show(arguments).await,
-            ShareCommand::Announce(arguments) => announce::run(arguments).await,
-            ShareCommand::Rename(arguments) => rename::run(arguments).await,
-            ShareCommand::Remove { name, dry_run, node } => remove(&name, dry_run, &node).await,
-        }
-    })
+    match command {
+        ShareCommand::Add(arguments) => block_on(add(arguments)),
+        ShareCommand::Set(arguments) => block_on(set(arguments)),
+        ShareCommand::List(arguments) => block_on(list::run(arguments)),
+        ShareCommand::Allow(arguments) => block_on(access::allow(arguments)),
+        ShareCommand::Deny(arguments) => block_on(access::deny(arguments)),
+        ShareCommand::Revoke(arguments) => block_on(access::revoke(arguments)),
+        ShareCommand::Access(arguments) => block_on(access::show(arguments)),
+        ShareCommand::Announce(arguments) => block_on(announce::run(arguments)),
+        ShareCommand::Rename(arguments) => block_on(rename::run(arguments)),
+        ShareCommand::Remove { name, dry_run, node } => block_on(remove(&name, dry_run, &node)),
+        ShareCommand::Convert(arguments) => convert::run(arguments),
+    }
 }
 
 async fn add(arguments: AddShareArguments) -> CommandResult {
@@ -321,7 +324,7 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     let reply = client.request_share(request).await?;
     println!("Share \"{}\" is added.", arguments.name);
     print_reply(&reply);
-    if quota::limit_of(&share).is_some() {
+    if quota::has_any_limit(&share) {
         limits::report(&mut client, &arguments.node, Some(&share.name)).await;
     }
     arguments.snapshots.apply(&arguments.node, share.volume).await?;
@@ -372,7 +375,7 @@ async fn remove(name: &str, is_dry_run: bool, node: &NodeSelector) -> CommandRes
         );
     }
     let was_limited =
-        find_share(&mut client, name).await.is_ok_and(|share| quota::limit_of(&share).is_some());
+        find_share(&mut client, name).await.is_ok_and(|share| quota::has_any_limit(&share));
     client.remove_share(name).await?;
     if was_limited {
         limits::report(&mut client, node, Some(name)).await;
@@ -384,6 +387,7 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
     let SetShareArguments { name, changes, policy, node } = arguments;
     let mut client = node.connect().await?;
     let names_limit = policy.names_size_limit();
+    let changes_quotas = names_limit || policy.names_home_limit();
     // The options say what is to change, so they also apply to what another administrator has just made of the share.
     let reply = loop {
         let mut share = changes.clone().apply_to(find_share(&mut client, &name).await?);
@@ -400,7 +404,7 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
         }
     };
     print_reply(&reply);
-    if names_limit {
+    if changes_quotas {
         limits::report(&mut client, &node, Some(&name)).await;
     }
     overlap::warn(&mut client, Some(&name)).await;

@@ -128,6 +128,10 @@ impl PolicyOptions {
         self.size_limit.is_some()
     }
 
+    pub fn names_home_limit(&self) -> bool {
+        self.home_limit.is_some()
+    }
+
     pub(super) fn apply_to(self, old: pb::SharePolicy) -> pb::SharePolicy {
         let list = |new: Option<Vec<String>>, old| match new {
             Some(items) if items == [NONE] => Vec::new(),

@@ -7,6 +7,7 @@ use holdfast_admin::pb::job_result::Kind as Answer;
 use holdfast_terminal::{CommandResult, block_on};
 
 use super::change::Change;
+use super::convert::ConvertShare;
 use super::replaced::{DeleteReplaced, UndoRestore};
 use super::restore::Restore;
 use super::{browse, meter, replaced, space};
@@ -23,6 +24,7 @@ pub fn change_of<'r>(
     let job_id = Some(request.id.as_str()).filter(|id| !id.is_empty());
     match request.kind.as_ref()? {
         Kind::Restore(job) => Some(Box::new(Restore { host, job_id, job })),
+        Kind::ConvertShare(name) => Some(Box::new(ConvertShare { config: &host.config, name })),
         Kind::UndoRestore(name) => Some(Box::new(UndoRestore { job_id, name })),
         Kind::DeleteReplaced(name) => Some(Box::new(DeleteReplaced { name })),
         _ => None,

@@ -119,6 +119,20 @@ impl Meter {
 
     /// The bytes in a directory, which are 0 if it does not exist.
     pub fn used(&self, method: Method, path: &str) -> Option<u64> {
+        self.used_by(method, path, usage::used_by_quota)
+    }
+
+    /// Like [`Meter::used`], for the directory of a share of home directories.
+    pub fn used_with_homes(&self, method: Method, path: &str) -> Option<u64> {
+        self.used_by(method, path, usage::used_with_homes)
+    }
+
+    fn used_by(
+        &self,
+        method: Method,
+        path: &str,
+        by_quota: fn(&Path, &Path, Option<&str>) -> io::Result<Option<u64>>,
+    ) -> Option<u64> {
         let pattern =
             self.config.snapshots.get(&VolumeId(self.volume)).map(|settings| &settings.pattern);
         let snapshots =
@@ -126,7 +140,7 @@ impl Meter {
         let snapshots = path.is_empty().then_some(snapshots);
         self.at(path, |root, directory| match method {
             _ if !directory.try_exists()? => Ok(Some(0)),
-            Method::Quota => usage::used_by_quota(root, directory, snapshots),
+            Method::Quota => by_quota(root, directory, snapshots),
             Method::Walk => usage::used_by_walk(directory, snapshots, &self.visited).map(Some),
         })?
     }

@@ -6,6 +6,7 @@
 mod assignment;
 mod browse;
 mod change;
+mod convert;
 mod dispatch;
 mod meter;
 mod replaced;

@@ -1,7 +1,6 @@
 //! The jobs that find what takes the space of a volume: its shares, recycle bins, snapshots and replaced files, and single folders.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -114,7 +113,16 @@ impl Survey {
         }
         for (index, share) in self.shares.iter().enumerate() {
             if known[index].used_bytes.is_none() {
-                let used = meter.used(method, &path_on_volume(share, ""));
+                let path = path_on_volume(share, "");
+                let has_homes = self.shares.iter().any(|other| {
+                    path_on_volume(other, "") == path
+                        && other.policy.as_ref().is_some_and(|policy| policy.home_directories)
+                });
+                let used = if has_homes {
+                    meter.used_with_homes(method, &path)
+                } else {
+                    meter.used(method, &path)
+                };
                 self.usage.lock().shares[index].used_bytes = used;
             }
         }
@@ -135,13 +143,10 @@ impl Survey {
             let (id, micros) = split_last(path).1.split_once('-')?;
             id.parse::<u64>().ok().and(micros.parse::<i64>().ok())
         };
-        let mut backups: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        for path in meter.subdirectories(BACKUP_DIRECTORY).unwrap_or_default() {
-            if let Some(micros) = time_of(&path) {
-                backups.entry(micros).or_default().push(path);
-            }
-        }
-        for (micros, trees) in backups {
+        let mut trees = meter.subdirectories(BACKUP_DIRECTORY).unwrap_or_default();
+        trees.retain(|path| time_of(path).is_some());
+        // The snapshot of a subvolume without changes has the time of an earlier backup.
+        if let Some(micros) = trees.iter().filter_map(|path| time_of(path)).max() {
             let time = token(FileTime::from_unix(micros / 1_000_000, 0));
             self.add_snapshot(format!("{BACKUP_SNAPSHOT_PREFIX}{time}"), true, trees);
         }

@@ -15,7 +15,7 @@ use holdfast_vfs::local::{
 use holdfast_vfs::{DirectoryQuota, QuotaError, VolumePath};
 use rustix::io::Errno;
 
-use super::xfs::{ProjectQuotas, is_foreign};
+use super::xfs::{ProjectQuotas, ProjectReport, is_foreign};
 
 pub(crate) enum QuotaState {
     /// A limit can be set.
@@ -51,12 +51,21 @@ impl LimitedDirectory {
         Some(ProjectQuotas { mount_point: mount_point.clone() })
     }
 
+    pub fn is_limited_by_project(&self) -> bool {
+        self.projects().is_some()
+    }
+
     /// The project of XFS whose top this directory is.
     pub fn project(&self) -> anyhow::Result<Option<u32>> {
         Ok(self.projects().map(|_| projects::own_project(&self.directory)).transpose()?.flatten())
     }
 
     pub fn state(&self) -> anyhow::Result<QuotaState> {
+        self.state_by(&mut ProjectReport::default())
+    }
+
+    /// For many directories of one file system, which share the `report`.
+    pub(super) fn state_by(&self, report: &mut ProjectReport) -> anyhow::Result<QuotaState> {
         if let QuotaMeans::Missing(reason) = self.means {
             return Ok(QuotaState::Impossible(reason.to_owned()));
         }
@@ -70,8 +79,10 @@ impl LimitedDirectory {
         };
         let inherited = projects::project_of(self.directory.as_fd())?;
         Ok(match (inherited.filter(|project| is_foreign(*project)), self.project()?) {
-            (Some(project), _) => QuotaState::Foreign { project, quota: quotas.quota(project)? },
-            (None, Some(project)) => QuotaState::Ready(quotas.quota(project)?),
+            (Some(project), _) => {
+                QuotaState::Foreign { project, quota: report.quota(&quotas, project)? }
+            }
+            (None, Some(project)) => QuotaState::Ready(report.quota(&quotas, project)?),
             (None, None) => QuotaState::WithoutProject,
         })
     }
@@ -97,8 +108,13 @@ impl LimitedDirectory {
 
     /// The state must be [`QuotaState::Ready`].
     pub fn set_limit(&self, limit: Option<u64>) -> CommandResult {
+        self.set_limit_unsynced(limit).and_then(|()| self.sync())
+    }
+
+    /// The limit is stable only after a [`LimitedDirectory::sync`] of any directory of its file system.
+    pub fn set_limit_unsynced(&self, limit: Option<u64>) -> CommandResult {
         match self.projects().zip(self.project()?) {
-            Some((quotas, project)) => quotas.set_limit(project, limit).and_then(|()| self.sync()),
+            Some((quotas, project)) => quotas.set_limit(project, limit),
             None => Ok(set_directory_limit(&self.directory, limit)?),
         }
     }

@@ -1,6 +1,7 @@
 //! One pass over the quotas of a volume: fetches the orders from the node, carries them out, and reports what is in the way.
 
 use std::collections::BTreeMap;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -10,6 +11,7 @@ use holdfast_cluster::ports::Clock;
 use holdfast_host::config::NodeConfig;
 use holdfast_terminal::progress_poller::ProgressPoller;
 use holdfast_terminal::{CommandResult, block_on};
+use holdfast_vfs::local::restore::RestoreDirectory;
 
 use super::reconciler::Reconciler;
 use crate::local_node::connect;
@@ -74,12 +76,13 @@ impl Pass<'_> {
         }
         mandate.check()?;
         // The mount helper ends the holder of this lock when the volume moves.
-        let _lock = self.lock(volume)?;
+        let lock = self.lock(volume)?;
         // Another pass may have carried out newer orders meanwhile.
         self.orders = fetch_orders(self.config, volume)?;
         let mut reconciler = Reconciler::new(root, self.orders.orders.clone())?;
         // The node cannot finish an interrupted restore within the limits that it has lifted.
         let is_restoring = needs_tidying(root).unwrap_or(true);
+        let is_moving_files = RestoreDirectory::is_any_under_way(lock.root.as_fd())?;
         let mut reported_at = HostClock.boot();
         let mut progress = ProgressPoller::without_limit();
         for order in reconciler.orders.clone() {
@@ -106,7 +109,15 @@ impl Pass<'_> {
             };
             if let Err(error) = result {
                 mandate.check()?;
-                obstacles.insert(order.path, error.to_string());
+                obstacles.insert(order.path.clone(), error.to_string());
+            }
+            let result = match is_moving_files && order.has_homes {
+                true => Err(anyhow!(RESTORE_OBSTACLE)),
+                false => reconciler.reconcile_homes(&order, &mut checkpoint),
+            };
+            if let Some(obstacle) = result.unwrap_or_else(|error| Some(error.to_string())) {
+                mandate.check()?;
+                obstacles.insert(pb::LimitOrder::path_of_homes(&order.path), obstacle);
             }
         }
         Ok(obstacles)

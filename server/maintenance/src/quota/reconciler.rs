@@ -6,14 +6,17 @@ use std::path::Path;
 
 use anyhow::bail;
 use holdfast_admin::pb::LimitOrder;
+use holdfast_node::home_budget::HomeBudget;
 use holdfast_system::size::format_bytes;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::progress_poller::ProgressPoller;
-use holdfast_vfs::DirectoryQuota;
+use holdfast_vfs::local::QuotaMeans;
+use holdfast_vfs::{DirectoryQuota, VolumePath};
 
 use super::directory::{LimitedDirectory, QuotaState};
+use super::homes::Homes;
 use super::record::{LimitRecord, RecordedQuota};
-use crate::tree::walk::is_within;
+use crate::tree::walk::{is_within, shown};
 
 /// How long a pass waits for btrfs to count. A large volume takes longer, and a later pass finds the result.
 const COUNT_WAIT_SECONDS: u64 = 5;
@@ -64,7 +67,8 @@ impl<'r> Reconciler<'r> {
         let recorded = self.record.get(&order.path);
         if recorded.limit.is_none() && !order.is_confirmed && quota.limit.is_none() {
             directory.sync()?;
-            let quota = await_count(directory)?;
+            let mut quota = await_count(directory)?;
+            quota.used = quota.used.saturating_add(self.budget(order, quota)?.uncounted);
             if quota.would_newly_exceed(limit) {
                 bail!(
                     "it has never been, and the share holds {} already, so clients could not write any more. Raise the limit \
@@ -73,12 +77,16 @@ impl<'r> Reconciler<'r> {
                 );
             }
         }
-        let enforced = RecordedQuota { limit: Some(limit), project: directory.project()? };
-        if !quota.has_limit(limit) || recorded != enforced {
+        let target = self.budget(order, quota)?.share_target(limit);
+        let is_met =
+            target.is_met_by(&quota) && recorded.limit.is_some_and(|limit| quota.has_limit(limit));
+        let limit = if is_met { recorded.limit } else { Some(target.bytes) };
+        let enforced = RecordedQuota { limit, project: directory.project()?, ..recorded };
+        if !is_met || recorded != enforced {
             checkpoint(None)?;
             // The record counts for a limit of the whole volume, so there may be room for it only before or only afterwards.
             let early_attempt = self.record.set(&order.path, enforced);
-            directory.set_limit(Some(limit))?;
+            directory.set_limit(limit)?;
             early_attempt.or_else(|_| self.record.set(&order.path, enforced))?;
         }
         await_count(directory).map(drop)
@@ -154,7 +162,103 @@ impl<'r> Reconciler<'r> {
             checkpoint(None)?;
             directory.set_limit(None)?;
         }
-        self.record.set(&order.path, RecordedQuota::default())
+        let limits_homes = self.record.get(&order.path).limits_homes;
+        self.record.set(&order.path, RecordedQuota { limits_homes, ..RecordedQuota::default() })
+    }
+
+    fn homes(&self, order: &LimitOrder) -> anyhow::Result<Homes<'r>> {
+        Homes::survey(self.root, &order.path, &self.orders)
+    }
+
+    /// `quota` is that of the order's own directory.
+    fn budget(&self, order: &LimitOrder, quota: DirectoryQuota) -> anyhow::Result<HomeBudget> {
+        if !order.has_homes {
+            return Ok(HomeBudget::default());
+        }
+        Ok(self.homes(order)?.budget(order.home_limit, order.limit.zip(Some(quota))))
+    }
+
+    /// Follows [`Reconciler::reconcile`]. Returns why some home directories cannot have their quotas, with the remedy.
+    pub fn reconcile_homes(
+        &mut self,
+        order: &LimitOrder,
+        checkpoint: &mut Checkpoint<'_>,
+    ) -> anyhow::Result<Option<String>> {
+        let recorded = self.record.get(&order.path);
+        let is_own =
+            recorded.limits_homes || order.home_limit.or(order.former_home_limit).is_some();
+        if !order.has_homes && !is_own {
+            return Ok(None);
+        }
+        let Some(directory) = LimitedDirectory::open(self.root, &order.path)? else {
+            return self
+                .record
+                .set(&order.path, RecordedQuota { limits_homes: false, ..recorded })
+                .map(|()| None);
+        };
+        if order.home_limit.is_some() {
+            let any_home = VolumePath::parse(&order.path)?.join("home");
+            if let QuotaMeans::Missing(reason) = QuotaMeans::of(self.root, &any_home)? {
+                return Ok(Some(reason.to_owned()));
+            }
+            let homes = self.homes(order)?;
+            if homes.needs_counting() || matches!(directory.state()?, QuotaState::Off) {
+                checkpoint(None)?;
+                directory.start_counting()?;
+            }
+            homes.assign_projects(|count| checkpoint(Some(count)))?;
+        }
+        let homes = self.homes(order)?;
+        // A limit of the share that waits for its administrator does not limit the homes either.
+        let share = match directory.state()? {
+            QuotaState::Ready(quota) if order.has_homes && recorded.limit.is_some() => {
+                order.limit.zip(Some(quota))
+            }
+            _ => None,
+        };
+        let budget = homes.budget(order.home_limit, share);
+        let limits_homes = budget.home_target(0).is_some();
+        if !is_own && let Some(foreign) = homes.limited().next() {
+            return Ok(limits_homes.then(|| {
+                format!("{} has a quota that Holdfast has not set. Remove that quota, or give the share a --home-limit", shown(&foreign.path))
+            }));
+        }
+        if !limits_homes {
+            homes.remove_limits(|_| true, || checkpoint(None))?;
+        }
+        // Without a home limit, only homes that are subvolumes or projects already get a quota.
+        let limits_homes =
+            limits_homes && (order.home_limit.is_some() || homes.first_counted().is_some());
+        self.record.set(&order.path, RecordedQuota { limits_homes, ..recorded })?;
+        homes.follow(&budget, || checkpoint(None))?;
+        if let Some(home) = homes.first_counted().filter(|_| limits_homes)
+            && let Some(home) = LimitedDirectory::open(self.root, home)?
+            && let Err(error) = await_count(&home)
+        {
+            return Ok(Some(error.to_string()));
+        }
+        Ok(order.home_limit.and_then(|_| homes.obstacle()))
+    }
+
+    /// Takes the quotas away from the home directories above and beneath `path`, for a restore.
+    pub fn lift_homes(&self, order: &LimitOrder, path: &str) -> CommandResult {
+        if order.home_limit.is_none() && !self.record.get(&order.path).limits_homes {
+            return Ok(());
+        }
+        self.homes(order)?
+            .remove_limits(|home| is_within(home, path) || is_within(path, home), || Ok(()))
+    }
+
+    /// Ends [`Reconciler::lift_homes`], and limits the homes that the restore has added. `status` reports what is in the way.
+    pub fn reinstate_homes(&mut self, order: &LimitOrder) -> CommandResult {
+        // A quota of btrfs counts deleted files until their transaction commits.
+        if order.has_homes
+            && let Some(directory) = LimitedDirectory::open(self.root, &order.path)?
+        {
+            directory.sync()?;
+            self.reconcile_homes(order, &mut |_| Ok(()))?;
+        }
+        Ok(())
     }
 
     /// Takes a quota away for a restore. The record keeps it as enforced, so it returns even if the share is beyond it then.
@@ -164,7 +268,11 @@ impl<'r> Reconciler<'r> {
                 directory.state()?
         {
             directory.set_limit(None)?;
-            self.record.set(&order.path, RecordedQuota { limit, project: directory.project()? })?;
+            let recorded = self.record.get(&order.path);
+            self.record.set(
+                &order.path,
+                RecordedQuota { limit, project: directory.project()?, ..recorded },
+            )?;
         }
         Ok(())
     }
@@ -178,14 +286,19 @@ impl<'r> Reconciler<'r> {
     }
 
     /// Ends [`Reconciler::lift`]. Whatever else the directory needs is left to the next pass.
-    pub fn reinstate(&self, order: &LimitOrder) -> CommandResult {
+    pub fn reinstate(&mut self, order: &LimitOrder) -> CommandResult {
         if self.is_lifted(order)?
             && let Some(directory) = LimitedDirectory::open(self.root, &order.path)?
             && directory.project()? == self.record.get(&order.path).project
         {
             // A quota of btrfs counts deleted files until their transaction commits.
             directory.sync()?;
-            directory.set_limit(order.limit)?;
+            let budget = self.budget(order, ready_quota(&directory)?)?;
+            let limit = order.limit.map(|limit| budget.share_target(limit).bytes);
+            let enforced = RecordedQuota { limit, ..self.record.get(&order.path) };
+            // Without its quota, the directory has room for the record.
+            let recorded = self.record.set(&order.path, enforced);
+            directory.set_limit(limit).and(recorded)?;
         }
         Ok(())
     }

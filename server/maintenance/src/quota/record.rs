@@ -30,6 +30,9 @@ pub(super) struct RecordedQuota {
     pub limit: Option<u64>,
     /// The project of XFS that all files of the directory have got.
     pub project: Option<u32>,
+    /// The quotas of the home directories in this one are Holdfast's.
+    #[serde(default)]
+    pub limits_homes: bool,
 }
 
 pub(super) struct LimitRecord {

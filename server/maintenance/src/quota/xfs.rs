@@ -36,11 +36,6 @@ impl ProjectQuotas {
         Ok(self.run("report -p -b -i -n -N")?.lines().filter_map(parse_line).collect())
     }
 
-    pub fn quota(&self, project: u32) -> anyhow::Result<DirectoryQuota> {
-        let unused = DirectoryQuota { limit: None, used: 0, is_counted: true };
-        Ok(self.list()?.remove(&project).unwrap_or(unused))
-    }
-
     pub fn unused_project(&self) -> anyhow::Result<u32> {
         let known = self.list()?;
         (FIRST_PROJECT..u32::MAX)
@@ -55,13 +50,36 @@ impl ProjectQuotas {
     }
 }
 
+/// The quotas of all projects of one file system, which are read when the first one is needed.
+#[derive(Default)]
+pub(super) struct ProjectReport(Option<BTreeMap<u32, DirectoryQuota>>);
+
+impl ProjectReport {
+    pub fn quota(
+        &mut self,
+        quotas: &ProjectQuotas,
+        project: u32,
+    ) -> anyhow::Result<DirectoryQuota> {
+        let known = match &mut self.0 {
+            Some(known) => known,
+            unread => unread.insert(quotas.list()?),
+        };
+        let unused =
+            DirectoryQuota { limit: None, used: 0, is_counted: true, covers_nested: false };
+        Ok(known.get(&project).copied().unwrap_or(unused))
+    }
+}
+
 /// The columns are the id, and then in KiB the use, the soft limit and the hard limit.
 fn parse_line(line: &str) -> Option<(u32, DirectoryQuota)> {
     let columns: Vec<&str> = line.split_whitespace().collect();
     let bytes = |index: usize| columns.get(index)?.parse::<u64>().ok()?.checked_mul(1024);
     let limit = Some(bytes(3)?).filter(|limit| *limit > 0);
     let project = columns.first()?.strip_prefix('#')?.parse().ok()?;
-    Some((project, DirectoryQuota { limit, used: bytes(1)?, is_counted: true }))
+    Some((
+        project,
+        DirectoryQuota { limit, used: bytes(1)?, is_counted: true, covers_nested: false },
+    ))
 }
 
 #[cfg(test)]
@@ -71,7 +89,12 @@ mod tests {
     #[test]
     fn a_report_gives_use_and_hard_limit_in_bytes() {
         let line = "#1000000000   2048   0   20480   00 [--------]   3   0   0   00 [--------]";
-        let quota = DirectoryQuota { limit: Some(20 << 20), used: 2 << 20, is_counted: true };
+        let quota = DirectoryQuota {
+            limit: Some(20 << 20),
+            used: 2 << 20,
+            is_counted: true,
+            covers_nested: false,
+        };
         assert_eq!(parse_line(line), Some((FIRST_PROJECT, quota)));
         assert_eq!(parse_line("#0 4 0 0 00 [--------]").unwrap().1.limit, None);
         assert_eq!(parse_line(""), None);

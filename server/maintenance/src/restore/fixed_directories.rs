@@ -81,6 +81,11 @@ impl FixedDirectories {
         self.all.contains(path)
     }
 
+    /// A mount point or a read-only subvolume at or beneath `top`.
+    pub fn untouched_within(&self, top: &str) -> Option<&String> {
+        self.untouched.iter().find(|path| is_within(path, top))
+    }
+
     pub fn is_untouched(&self, path: &str) -> bool {
         self.untouched.contains(path)
     }

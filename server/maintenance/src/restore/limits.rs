@@ -39,7 +39,15 @@ impl ShareLimits {
 
     /// The caller must have a job that is not settled yet: settling it sets the limits again.
     pub fn lift(&self, scope: LimitScope<'_>) -> CommandResult {
-        self.for_each(scope, |reconciler, order| reconciler.lift(order))
+        self.for_each(scope, |reconciler, order| {
+            if order.limit.is_some() {
+                reconciler.lift(order)?;
+            }
+            match scope {
+                LimitScope::Around(path) => reconciler.lift_homes(order, path),
+                LimitScope::VolumeRoot => Ok(()),
+            }
+        })
     }
 
     pub fn without<T>(
@@ -50,7 +58,15 @@ impl ShareLimits {
         // The node may be down. A limit that stays in force can only make the work fail.
         let lifted = self.lift(scope);
         let result = work();
-        let reinstated = self.for_each(scope, |reconciler, order| reconciler.reinstate(order));
+        let reinstated = self.for_each(scope, |reconciler, order| {
+            if order.limit.is_some() {
+                reconciler.reinstate(order)?;
+            }
+            match scope {
+                LimitScope::Around(_) => reconciler.reinstate_homes(order),
+                LimitScope::VolumeRoot => Ok(()),
+            }
+        });
         result.and_then(|value| lifted.and(reinstated).map(|()| value))
     }
 
@@ -63,7 +79,7 @@ impl ShareLimits {
             block_on(async { Ok(connect(&self.config).await?.limit_orders(self.volume).await?) })?
                 .orders;
         let mut reconciler = Reconciler::new(&self.root, orders.clone())?;
-        for order in orders.iter().filter(|order| order.limit.is_some()) {
+        for order in orders.iter().filter(|order| order.limit.is_some() || order.has_homes) {
             let is_in_scope = match scope {
                 LimitScope::Around(path) => {
                     is_within(path, &order.path) || is_within(&order.path, path)

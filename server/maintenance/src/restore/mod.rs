@@ -3,6 +3,7 @@
 //! Root stages a complete copy beside the share (`staging`). The node moves it in as a step of the log. Root then keeps what was
 //! replaced for some days (`keeping`). Each of these can be interrupted: `settling` finishes or removes what is left.
 
+mod conversion;
 mod fixed_directories;
 mod job;
 mod keeping;
@@ -10,12 +11,14 @@ mod limits;
 mod locked_volume;
 mod locks;
 mod lookup;
+mod needed_subvolumes;
 mod receipts;
 mod replaced;
 mod restorer;
 mod settling;
 mod staging;
 
+pub(crate) use conversion::Conversion;
 pub(crate) use job::DAYS_KEPT;
 pub(crate) use job::needs_tidying;
 pub use locked_volume::LockedVolume;

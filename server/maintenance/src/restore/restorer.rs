@@ -25,9 +25,9 @@ use super::limits::LimitScope;
 use super::locked_volume::LockedVolume;
 use super::locks::wait_for_live_backup;
 use super::lookup::{FoundPath, HiddenNames, look_up};
+use super::needed_subvolumes::needed_subvolumes;
 use super::staging::Staging;
 use crate::local_node::connect;
-use crate::quota::limit_of;
 use crate::tree::copy::TreeCopier;
 use crate::tree::removal::remove_entry;
 use crate::tree::streams::StreamCopier;
@@ -147,7 +147,6 @@ impl LockedVolume {
             eprintln!("warning: {error}");
         }
         let hidden = self.hidden_names();
-        let unchanged = |error| anyhow!("no file was changed: {error}");
         let present = look_up(self.root.as_fd(), request.path, &hidden).map_err(unchanged)?;
         request.ensure_unused(&self.config, self.volume.id, &present).map_err(unchanged)?;
         let share = request.share.to_owned();
@@ -155,13 +154,23 @@ impl LockedVolume {
         let mut record =
             JobRecord::new(share, path_in_share, present.path, request.source.describe());
         record.job = request.job.map(str::to_owned);
+        let (job, staged) =
+            self.stage_and_commit(record, |job| self.stage(request, &hidden, job))?;
+        self.conclude(job, &staged)
+    }
+
+    /// Begins a job, lets `stage` leave a stable copy with its plan, and has the node put that in place. The caller must settle
+    /// the job that is returned.
+    pub(super) fn stage_and_commit<T>(
+        &self,
+        record: JobRecord,
+        stage: impl FnOnce(&mut Job) -> anyhow::Result<T>,
+    ) -> anyhow::Result<(Job, T)> {
         let create = || Job::create(self.root.as_fd(), self.owner, record);
         let mut job = self.limits.without(LimitScope::VolumeRoot, create).map_err(unchanged)?;
-        let committed = self
-            .stage(request, &hidden, &mut job)
-            .and_then(|staged| self.commit(&job).map(|()| staged));
+        let committed = stage(&mut job).and_then(|staged| self.commit(&job).map(|()| staged));
         let error = match committed {
-            Ok(staged) => return self.conclude(job, &staged),
+            Ok(staged) => return Ok((job, staged)),
             Err(error) => error,
         };
         if matches!(
@@ -191,19 +200,25 @@ impl LockedVolume {
             .unwrap_or_default();
         let files = pluralize(staged.file_count, "file");
         println!("Restored {subject} from {}{new_name}: {files}.", printable(&job.record.source));
-        let kept = self.settle(job, true).map_err(|error| {
-            anyhow!(
-                "the files are restored, but tidying up has failed: {error}\nThe maintenance service tries again. If the \
-                 replaced files cannot be kept, give them up: holdfast replaced delete {id}"
-            )
-        })?;
-        if let Some(bytes) = kept.and_then(|job| job.record.kept_bytes) {
+        if let Some(bytes) = self.keep_replaced(job)? {
             println!(
                 "The replaced files ({}) are kept for {DAYS_KEPT} days. To undo this: holdfast replaced restore {id}",
                 format_bytes(bytes)
             );
         }
         Ok(())
+    }
+
+    /// Settles a job whose files are in place. Returns the space of the replaced files, if there are any.
+    pub(super) fn keep_replaced(&self, job: Job) -> anyhow::Result<Option<u64>> {
+        let id = job.id;
+        let kept = self.settle(job, true).map_err(|error| {
+            anyhow!(
+                "the files are restored, but tidying up has failed: {error}\nThe maintenance service tries again. If the \
+                 replaced files cannot be kept, give them up: holdfast replaced delete {id}"
+            )
+        })?;
+        Ok(kept.and_then(|job| job.record.kept_bytes))
     }
 
     pub(super) fn hidden_names(&self) -> HiddenNames {
@@ -312,11 +327,8 @@ impl LockedVolume {
             job.record.stream_prefix,
         );
         let mut copier = TreeCopier::new("copying the files", Some(streams));
-        // The directory of a share with a size limit may have been deleted.
         if subvolumes::is_subvolume_root(self.root.as_fd()) {
-            let limited = shares.iter().filter(|share| limit_of(share).is_some());
-            copier.subvolumes =
-                limited.map(|share| share.path.trim_matches('/').to_owned()).collect();
+            copier.subvolumes = needed_subvolumes(image.as_fd(), shares)?;
         }
         Ok(copier)
     }
@@ -357,6 +369,11 @@ impl LockedVolume {
         }
         Ok(())
     }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+pub(super) fn unchanged(error: anyhow::Error) -> anyhow::Error {
+    anyhow!("no file was changed: {error}")
 }
 
 struct StagedFiles {

@@ -48,9 +48,22 @@ pub struct TreeCopier {
     streams: Option<StreamCopier>,
     /// The paths of the directories that become subvolumes.
     pub subvolumes: BTreeSet<String>,
-    /// The first copy of each file with several names, by the device and inode of its source: a directory, and a path from there.
-    linked_files: BTreeMap<(u64, u64), (Rc<OwnedFd>, String)>,
+    /// Stores with each copy the times that clients have got from the inode of its source.
+    pub keeps_inode_times: bool,
+    /// The first copy of each file with several names, by the device and inode of its source.
+    linked_files: BTreeMap<(u64, u64), LinkedFile>,
     pub file_count: u64,
+}
+
+struct LinkedFile {
+    /// The directory that [`TreeCopier::copy`] has copied into.
+    top: Rc<OwnedFd>,
+    /// On the volume.
+    path: String,
+    /// Where the path from `top` begins in `path`.
+    top_offset: usize,
+    /// How many names of the source the copy lacks so far.
+    missing_names: usize,
 }
 
 impl TreeCopier {
@@ -60,6 +73,7 @@ impl TreeCopier {
             progress: ProgressPoller::without_limit(),
             streams,
             subvolumes: BTreeSet::new(),
+            keeps_inode_times: false,
             linked_files: BTreeMap::new(),
             file_count: 0,
         }
@@ -80,7 +94,19 @@ impl TreeCopier {
 
     /// The metadata for a copy of an object.
     pub fn copy_metadata(&mut self, object: BorrowedFd<'_>) -> io::Result<ObjectMetadata> {
-        self.adopt(ObjectMetadata::read(object)?)
+        let mut metadata = ObjectMetadata::read(object)?;
+        if self.keeps_inode_times {
+            metadata.keep_times_of(object)?;
+        }
+        self.adopt(metadata)
+    }
+
+    /// The paths of the copies whose sources have further names, outside of what was copied.
+    pub fn separated_links(&self) -> impl Iterator<Item = &str> {
+        self.linked_files
+            .values()
+            .filter(|file| file.missing_names > 0)
+            .map(|file| file.path.as_str())
     }
 
     /// Copies the large streams to which `metadata` points.
@@ -114,17 +140,16 @@ impl TreeCopier {
 
     /// False if the file has no copy yet, or one that a quota keeps from being linked here.
     fn link_to_earlier_copy(
-        &self,
+        &mut self,
         entry: &Entry<'_>,
         into: BorrowedFd<'_>,
         name: &str,
     ) -> Result<bool, Errno> {
-        let Some((top, path)) = self.linked_files.get(&(entry.stat.st_dev, entry.stat.st_ino))
-        else {
+        let Some(first) = self.linked_files.get_mut(&(entry.stat.st_dev, entry.stat.st_ino)) else {
             return Ok(false);
         };
-        let (directory, first_name) = split_last(path);
-        let directory = open_directory(top, directory)?;
+        let (directory, first_name) = split_last(&first.path[first.top_offset..]);
+        let directory = open_directory(&first.top, directory)?;
         match rustix::fs::linkat(
             directory,
             &*encode_name(first_name),
@@ -132,7 +157,10 @@ impl TreeCopier {
             &*encode_name(name),
             AtFlags::empty(),
         ) {
-            Ok(()) => Ok(true),
+            Ok(()) => {
+                first.missing_names = first.missing_names.saturating_sub(1);
+                Ok(true)
+            }
             Err(Errno::XDEV) => {
                 eprintln!(
                     "warning: {} is no hard link any more: its other name has another quota",
@@ -197,8 +225,12 @@ impl Visitor for Copying<'_> {
                 let metadata = copier.copy_metadata(source.as_fd())?;
                 metadata.write(copy_file(source, (into, name), || copier.report())?.as_fd())?;
                 if entry.stat.st_nlink > 1 {
-                    let first_copy =
-                        (Rc::clone(self.into), entry.path[self.top_offset..].to_owned());
+                    let first_copy = LinkedFile {
+                        top: Rc::clone(self.into),
+                        path: entry.path.to_owned(),
+                        top_offset: self.top_offset,
+                        missing_names: entry.stat.st_nlink as usize - 1,
+                    };
                     copier.linked_files.insert((entry.stat.st_dev, entry.stat.st_ino), first_copy);
                 }
             }

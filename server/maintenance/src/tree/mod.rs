@@ -2,6 +2,7 @@
 
 pub mod content;
 pub mod copy;
+pub mod homes;
 pub mod paths;
 pub mod removal;
 pub mod streams;

@@ -15,9 +15,11 @@ use rustix::io::Errno;
 use super::holes::unshared_bytes;
 use super::quota::btrfs::QuotaGroup;
 use super::quota::counted_bytes;
+use super::restore::entry_names;
 use super::subvolumes::Survey;
 use super::subvolumes::calls::{is_subvolume_root, open_directory};
 use super::tree_walk::for_each_object;
+use super::volume::{XFS_MAGIC, has_file_system_type};
 use crate::name_rules::is_internal_directory;
 
 /// Unit of `st_blocks` in bytes.
@@ -39,6 +41,29 @@ pub fn used_by_quota(
         return Ok(group.referenced());
     }
     Ok(sum_of_subvolumes(&directory, snapshots, QuotaGroup::referenced)?)
+}
+
+/// Like [`used_by_quota`] for a share of home directories, whose limit also covers the homes with quotas of their own.
+pub fn used_with_homes(
+    root: &Path,
+    directory: &Path,
+    snapshots: Option<&str>,
+) -> io::Result<Option<u64>> {
+    let share = open(directory)?;
+    if is_subvolume_root(share.as_fd()) {
+        return Ok(sum_of_subvolumes(&share, snapshots, QuotaGroup::referenced)?);
+    }
+    let root = open(root)?;
+    let Some(mut sum) = counted_bytes(&share, &root) else { return Ok(None) };
+    if has_file_system_type(share.as_fd(), &[XFS_MAGIC]) {
+        for name in entry_names(share.as_fd())? {
+            match open_directory(&share, &name) {
+                Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+                home => sum += counted_bytes(&home?, &root).unwrap_or(0),
+            }
+        }
+    }
+    Ok(Some(sum))
 }
 
 /// The bytes that the deletion of a btrfs snapshot frees, if quotas know them.

@@ -60,6 +60,7 @@ async fn limited_statistics(
         sizes = sizes.within_limit(limit, quota_usage(ctx, &share, limit).await?);
     }
     if let Some(limit) = home_limit.filter(|_| ctx.tree.settings.policy.home_directories) {
+        let limit = limit_of_share_at_root(ctx).unwrap_or(limit);
         sizes = sizes.within_limit(limit, quota_usage(ctx, &ctx.tree.root.path, limit).await?);
     }
     if let Some(limit) = time_machine_limit {
@@ -70,6 +71,16 @@ async fn limited_statistics(
     Ok(sizes)
 }
 
+/// The size limit of another share whose directory is the user's home directory. It takes the place of the home limit.
+fn limit_of_share_at_root(ctx: &RequestContext) -> Option<u64> {
+    let state = ctx.node.cluster.state();
+    let shares = state.shares().map(|share| &share.settings).filter(|share| {
+        share.volume == ctx.tree.settings.volume
+            && share.path.trim_matches('/') == ctx.tree.root.path.as_str()
+    });
+    shares.filter_map(|share| share.policy.size_limit).min()
+}
+
 /// The part of a directory's `limit` that is not free, as the storage's quota counts it.
 async fn quota_usage(
     ctx: &RequestContext,
@@ -77,9 +88,7 @@ async fn quota_usage(
     limit: u64,
 ) -> Result<u64, RequestFailure> {
     let quota = ctx.namespace().await?.quota(ctx.node.issuer(), path).await;
-    // The quota is below the limit by what other home directories take of their share's limit.
-    let withheld = quota.as_ref().ok().and_then(|quota| limit.checked_sub(quota.limit?));
-    Ok(DirectoryQuota::usage(quota)?.saturating_add(withheld.unwrap_or(0)))
+    Ok(DirectoryQuota::usage(quota, limit)?)
 }
 
 /// Sizes of the file system that contains the open file. Other file systems may be mounted below a

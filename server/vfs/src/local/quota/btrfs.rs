@@ -57,7 +57,12 @@ impl QuotaGroup {
         let limit = Some(self.figure("max_referenced")?).filter(|limit| *limit > 0);
         // New data is only reserved until its transaction commits.
         let used = self.figure("referenced")?.saturating_add(self.figure("rsv_data")?);
-        Some(DirectoryQuota { limit, used, is_counted: !self.is_inconsistent() })
+        Some(DirectoryQuota {
+            limit,
+            used,
+            is_counted: !self.is_inconsistent(),
+            covers_nested: false,
+        })
     }
 
     /// The bytes that the subvolume refers to. None unless btrfs knows them.
@@ -114,8 +119,7 @@ pub(in crate::local) fn lift_limits(subvolume: &OwnedFd) -> Result<(), Errno> {
 pub(super) fn set_limit(directory: &OwnedFd, limit: Option<u64>) -> Result<(), QuotaError> {
     require_subvolume(directory)?;
     match ioctl::<QGROUP_LIMIT>(directory, &[0, LIMIT_REFERENCED, limit.unwrap_or(u64::MAX)]) {
-        // The limit is stable only once its transaction commits.
-        Ok(_) => rustix::fs::syncfs(directory).map_err(storage_error),
+        Ok(_) => Ok(()),
         Err(Errno::PERM) => Err(QuotaError::NeedsRoot),
         Err(Errno::NOTCONN) => Err(QuotaError::Disabled),
         Err(errno) => Err(storage_error(errno)),

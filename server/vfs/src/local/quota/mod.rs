@@ -36,7 +36,12 @@ impl VolumeState {
         path: &VolumePath,
         limit: Option<u64>,
     ) -> Result<(), QuotaError> {
-        set_directory_limit(&self.open_quota_directory(path)?, limit)
+        let directory = self.open_quota_directory(path)?;
+        set_directory_limit(&directory, limit)?;
+        match self.is_btrfs {
+            true => rustix::fs::syncfs(directory).map_err(storage_error),
+            false => Ok(()),
+        }
     }
 
     fn open_quota_directory(&self, path: &VolumePath) -> Result<OwnedFd, QuotaError> {
@@ -85,10 +90,11 @@ pub fn directory_quota(directory: &OwnedFd) -> Result<DirectoryQuota, QuotaError
     }
     let used = number_attribute(directory, CEPH_USAGE)?.ok_or(QuotaError::Unsupported)?;
     let limit = number_attribute(directory, CEPH_LIMIT)?.filter(|limit| *limit > 0);
-    Ok(DirectoryQuota { limit, used, is_counted: true })
+    Ok(DirectoryQuota { limit, used, is_counted: true, covers_nested: true })
 }
 
-/// Sets or removes the quota of a subvolume of btrfs, or of a directory of CephFS. Blocks.
+/// Sets or removes the quota of a subvolume of btrfs, or of a directory of CephFS. On btrfs, that is stable only after a `syncfs`.
+/// Blocks.
 pub fn set_directory_limit(directory: &OwnedFd, limit: Option<u64>) -> Result<(), QuotaError> {
     if btrfs::contains(directory)? {
         return btrfs::set_limit(directory, limit);

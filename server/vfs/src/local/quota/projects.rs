@@ -127,5 +127,6 @@ pub(super) fn quota(
         limit: Some(own.f_blocks * own.f_frsize),
         used: own.f_blocks.saturating_sub(own.f_bfree) * own.f_frsize,
         is_counted: true,
+        covers_nested: false,
     }))
 }
