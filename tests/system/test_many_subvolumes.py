@@ -151,7 +151,7 @@ def test_200_homes_with_50_snapshots(new_loop_node, new_site):
     """Prints the figures of docs/measurements.md."""
     node = new_loop_node("btrfs", 4 << 30).create_with_share(*HOMES)
     homes = create_homes(node, 200, files=10)
-    snapshots = [seconds_of(lambda: node.command("snapshot", "create")) for _ in range(int(os.environ.get("N", 50)))]
+    snapshots = [seconds_of(lambda: node.command("snapshot", "create")) for _ in range(50)]
     figures = {"first snapshot": snapshots[0], "last snapshot": snapshots[-1]}
     assert "INCOMPLETE" not in node.command("snapshot", "list")
     assert len(list(node.volume.glob(f".holdfast-snapshots/*/data/{homes[-1].name}/documents/9"))) == len(snapshots)
