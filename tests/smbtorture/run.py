@@ -60,8 +60,9 @@ FILTERING = ["--option=torture:use_iptables=yes", f"--option=torture:iptables_co
 # These cut connections: by one chain of rules, so one after the other, and not without it.
 CUTS = re.compile(r"smb2\.(multichannel\.(leases|oplocks)|replay\.dhv2-pending3|oplock\.batch22b)")
 NODE_ENDED = "a node ended meanwhile"
-# These judge signatures, or choose by themselves which sessions encrypt.
-SIGNED_SUITES = {"session", "multichannel", "credits", "replay"}
+# These run with the default. Other suites judge signatures, or expect a status for a session that has ended, whose
+# encrypted request ends the connection ([MS-SMB2] 3.3.5.2.1.1).
+ENCRYPTED_SUITES = {"create", "sharemode", "deny", "rename", "read"}
 # Quick, and about what clients do all day.
 SHORT = ["connect", "create", "sharemode", "deny", "rename", "read"]
 
@@ -305,9 +306,9 @@ def main():
             runner.holdfast("domain", "keytab", str(realm.keytab()), "--map-names")
             runner.where = kerberos.SERVER, cluster.port
         results = []
-        for rule, signs in (("desired", False), ("marked-shares", True)):
+        for rule, encrypts in (("desired", True), ("marked-shares", False)):
             cluster.set_encryption(rule)
-            numbered = [(at, test) for at, test in enumerate(wanted) if (suite(test) in SIGNED_SUITES) == signs]
+            numbered = [(at, test) for at, test in enumerate(wanted) if (suite(test) in ENCRYPTED_SUITES) == encrypts]
             with concurrent.futures.ThreadPoolExecutor(arguments.jobs) as pool:
                 running = [pool.submit(runner.run, at, test, tests[test]) for at, test in numbered]
                 results += [test.result() for test in running]
