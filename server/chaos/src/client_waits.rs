@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// A client that is silent for longer after a response has not been waiting.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// A client that does not try again within this time after a refusal or a lost request has given up.
+/// A client that does not try again within this time after a refusal or a lost connection has given up.
 const RETRY_WINDOW: Duration = Duration::from_secs(5);
 
 /// What a response means for its client.
@@ -18,7 +18,7 @@ const RETRY_WINDOW: Duration = Duration::from_secs(5);
 pub enum ResponseKind {
     /// The request is decided, with success or with an ordinary error.
     Service { is_write: bool },
-    /// The client has an open back, or knows that it is lost. The request that it had to interrupt may still follow.
+    /// The client has an open back. The request that it had to interrupt may still follow.
     Reclaim,
     /// A step towards a session and a tree connect.
     Logon,
@@ -94,7 +94,7 @@ impl ClientWaits {
         {
             wait.waiting_since = None;
             wait.served_at = None;
-            wait.is_attempt = false;
+            wait.is_attempt &= now <= until + RETRY_WINDOW;
             wait.has_reconnected = false;
         }
         wait.activity = ClientActivity::Asking;
@@ -143,7 +143,7 @@ impl ClientWaits {
         let until = match wait.activity {
             ClientActivity::Asking => now + RETRY_WINDOW,
             ClientActivity::Refused { until } => until,
-            ClientActivity::Quiet { until } if is_lost => until,
+            ClientActivity::Quiet { until } if is_lost && now <= until => now + RETRY_WINDOW,
             ClientActivity::Quiet { .. } => return,
         };
         if wait.is_attempt && self.prolong(wait.connected_at, until) {
@@ -232,6 +232,8 @@ mod tests {
             ("0 connect 2, 1 ask 1, 1.5 served 2, 3 served 1", 2000),
             // A busy client waits from its last response on, and an idle one from its return.
             ("0.25 lost 1, 0.5 connect 2, 1 served 2", 1000),
+            ("0.25 lost 1, 2 connect 2, 4 served 2", 4000),
+            ("10 lost 1, 11 connect 2, 11.5 served 2", 500),
             ("0.25 lost 1, 30 connect 2, 30.5 served 2", 500),
             ("0.25 close 1, 0.5 connect 2, 1 served 2", 500),
             ("0.25 ask 1, 0.5 lost 1, 30 connect 2, 30.5 served 2", 500),

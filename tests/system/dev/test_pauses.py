@@ -72,10 +72,11 @@ def latest_on_page(cluster: DevCluster) -> str:
 def assert_figures(cluster: DevCluster, own_pause: float) -> None:
     events = cluster.get("events")["events"]
     latest = [event for event in events if event["event"] in ("fault", "served")][-1]
-    assert latest["event"] == "served", events[-12:]
+    recent = "\n".join(map(str, events[-25:]))
+    assert latest["event"] == "served", recent
     on_page = float(re.search(r'class="figure">([\d.]+) s', latest_on_page(cluster))[1])
     print(f"client {own_pause:.2f} s, events {latest['outage_seconds']:.2f} s, page {on_page:.2f} s")
-    assert [latest["outage_seconds"], on_page] == pytest.approx([own_pause] * 2, abs=TOLERANCE_SECONDS), events[-12:]
+    assert [latest["outage_seconds"], on_page] == pytest.approx([own_pause] * 2, abs=TOLERANCE_SECONDS), recent
 
 
 def compare(cluster: DevCluster, inject, lasts: float = 0.5) -> None:
@@ -124,6 +125,7 @@ def test_a_node_that_is_killed_by_hand(cluster):
 @pytest.mark.parametrize("fault", ["break-late", "break-twice"])
 def test_a_client_that_waits_for_a_lease_break(cluster, fault):
     holder, opener = (cluster.new_client().connect(cluster.info["address"]) for _ in range(2))
+    opener.open("first")
     holder.open(fault)
 
     def acknowledge(client: Client) -> None:

@@ -38,8 +38,10 @@ pub fn actual_response(expected: ResponseKind, status: NtStatus) -> ResponseKind
         return ResponseKind::Refusal;
     }
     let is_final_error = status.is_error() && status != NtStatus::MORE_PROCESSING_REQUIRED;
-    match is_final_error && expected != ResponseKind::Reclaim {
-        true => ResponseKind::Service { is_write: false },
-        false => expected,
+    match expected {
+        // The client has to open its file anew.
+        ResponseKind::Reclaim if is_final_error => ResponseKind::Refusal,
+        _ if is_final_error => ResponseKind::Service { is_write: false },
+        _ => expected,
     }
 }
