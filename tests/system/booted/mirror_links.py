@@ -21,14 +21,18 @@ DISK = "/dev/sdb"
 INTERFACE = "holdfast-mirror"
 MIRROR_PORT = 7789
 CONSOLE_PORT = 9443
+MODULE_RULE = "/etc/modprobe.d/no-wireguard.conf"
+DISABLE_WIREGUARD = f"echo 'install wireguard /bin/false' >{MODULE_RULE}"
 
 
 def needs_wireguard(trial: Trial) -> None:
-    first = trial.site.servers[0]
-    first.boot()
-    if not first.succeeds("modprobe wireguard"):
+    image = trial.site.image
+    (release,) = (image.tree / "usr/lib/modules").iterdir()
+    read = "; ".join(
+        f"debugfs -R 'cat /usr/lib/modules/{release.name}/modules.{kind}' $0" for kind in ("dep", "builtin")
+    )
+    if "wireguard" not in subprocess.run(["sh", "-c", read, image.disk], capture_output=True, text=True).stdout:
         pytest.skip("the kernel of this image has no WireGuard: see BOOTED_IMAGE in docs/testing.md")
-    first.shut_down()
 
 
 def has_tunnel(host: Host) -> bool:
@@ -83,6 +87,19 @@ def check_refusals_of_join(trial: Trial, host: Host, join: str) -> None:
     trial.check(host.run(f"sha256sum {DISK}") == before, "a refusal has changed the disk")
 
 
+def serve_without_wireguard(trial: Trial) -> None:
+    """The owner loses its tunnel for good, as by a kernel without WireGuard, and goes on alone."""
+    owner = trial.owner
+    owner.run(f"{DISABLE_WIREGUARD}; rmmod wireguard")
+    trial.site.await_volume("the standby is lost", lambda volume: not volume.standbys)
+    trial.expect_service()
+    trial.expect_same_grant()
+    trial.check(re.match("FAIL .*no tunnel", doctor_line(owner, "mirror link")), "doctor misses the lost tunnel")
+    trial.check(not owner.succeeds("ip route get 169.254.77.91"), "the mirror's packets have a route in clear")
+    owner.run(f"rm {MODULE_RULE}")
+    trial.site.await_health()
+
+
 def tunnel_is_set_up(trial: Trial) -> None:
     """The cluster also gets the console and snapshots, which must outlast the faults."""
     needs_wireguard(trial)
@@ -106,6 +123,7 @@ def tunnel_is_set_up(trial: Trial) -> None:
     trial.owner, trial.standby = site.roles()
     trial.epoch = site.await_standby().epoch
     DEVICE_LINK_IS_LOST.on("standby")(trial)
+    serve_without_wireguard(trial)
     trial.standby.run(f"systemctl restart holdfast-mount; ip link delete {INTERFACE}")
     wait_until("the helper restores the tunnel", lambda: trial.standby.succeeds(f"ip link show {INTERFACE}"), 30)
     site.await_health()
@@ -118,7 +136,7 @@ def tunnel_is_declined(trial: Trial) -> None:
     site = trial.site
     first, second = site.servers
     prepare_storage(site, trial.release)
-    second.run("echo 'install wireguard /bin/false' >/etc/modprobe.d/no-wireguard.conf")
+    second.run(DISABLE_WIREGUARD)
     output = first.run(setup_command(site, trial.release))
     joined = second.run(join_command(output, second))
     trial.check(re.search("IN CLEAR.*kernel has no WireGuard", joined), f"join does not warn: {joined}")

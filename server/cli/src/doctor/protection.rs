@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::os::unix::net::UnixDatagram;
 
+use anyhow::Context;
 use holdfast_admin::pb;
 use holdfast_doctor::DoctorFinding;
 use holdfast_host::addresses::InterfaceSource;
@@ -50,24 +51,21 @@ pub(super) fn examine_mirror_link(
     let examined = || -> anyhow::Result<Option<DoctorFinding>> {
         let Some(ends) = DrbdResource::named(resource).peer_addresses()? else { return Ok(None) };
         let addresses = HostInterfaces.all()?;
-        let own = addresses.iter().find(|own| ends.contains(&own.address));
-        let Some(own) = own else {
-            let remedy = match ends.iter().copied().any(is_tunnel_address) {
-                true => format!(
-                    "`journalctl -u holdfast-mount` says why {} is missing",
-                    tunnel::INTERFACE
-                ),
-                false => "give the address to the interface of the mirror's link".to_owned(),
-            };
-            return Ok(Some(
-                finding("missing")
-                    .warn("this host has neither address of the DRBD resource", remedy),
-            ));
-        };
-        if is_tunnel_address(own.address) {
-            return Ok(Some(finding("encrypted by WireGuard")));
-        }
         let socket = UnixDatagram::unbound()?;
+        if ends.iter().copied().any(is_tunnel_address) {
+            return Ok(Some(match netdevice::name_to_index(&socket, tunnel::INTERFACE) {
+                Ok(_) => finding("encrypted by WireGuard"),
+                Err(_) => finding("no tunnel").fail(
+                    format!(
+                        "the mirror cannot connect without the interface {}",
+                        tunnel::INTERFACE
+                    ),
+                    "`journalctl -u holdfast-mount` says why it is missing",
+                ),
+            }));
+        }
+        let own = addresses.iter().find(|own| ends.contains(&own.address));
+        let own = own.context("this host has neither address of the DRBD resource")?;
         let name = netdevice::index_to_name(&socket, own.index)?;
         let is_shared = match &config.address_interface {
             Some(interface) => *interface == name,

@@ -5,8 +5,9 @@ use std::net::{IpAddr, UdpSocket};
 
 use anyhow::{Context, anyhow};
 use holdfast_admin::drill::MIRROR_PORT;
+use holdfast_host::own_address::is_address_of_this_host;
 use holdfast_host::wireguard::{WireGuardInterface, WireGuardKey};
-use holdfast_mounter::drbd::TUNNEL_NETWORK;
+use holdfast_mounter::drbd::{TUNNEL_ADDRESSES, TUNNEL_NETWORK};
 use holdfast_system::program::{Program, locate};
 use rustix::net::sockopt;
 
@@ -47,7 +48,11 @@ pub(super) fn configure_with(
     settings: &TunnelSettings,
     peers: &[TunnelPeer],
 ) -> anyhow::Result<WireGuardKey> {
-    let mut interface = open()?;
+    let mut interface = match open() {
+        Err(error) if is_address_of_this_host(settings.address.into()) => return Err(error),
+        Err(error) => return reserve_address(settings).and(Err(error)),
+        Ok(interface) => interface,
+    };
     let found = interface.state()?;
     if found.is_none() {
         ip(&["link", "add", INTERFACE, "type", "wireguard"])?;
@@ -79,11 +84,20 @@ pub(super) fn configure_with(
     state.public_key.with_context(|| format!("{INTERFACE} has lost its key"))
 }
 
+fn network() -> String {
+    format!("{}/{}", TUNNEL_NETWORK.0, TUNNEL_NETWORK.1)
+}
+
+/// Makes a missing tunnel no worse than a cut link. `drbdadm` refuses every command unless the host has its address, and
+/// DRBD's packets would leave by the default route, in clear.
+fn reserve_address(settings: &TunnelSettings) -> anyhow::Result<()> {
+    ip(&["route", "replace", "unreachable", &network(), "metric", "4096"])?;
+    ip(&["address", "replace", &format!("{}/32", settings.address), "scope", "link", "dev", "lo"])
+}
+
 fn set_addresses(settings: &TunnelSettings) -> anyhow::Result<()> {
-    let (network, prefix) = TUNNEL_NETWORK;
-    // While the interface is down, DRBD's packets would otherwise leave by the default route, in clear.
-    ip(&["route", "replace", "unreachable", &format!("{network}/{prefix}"), "metric", "4096"])?;
-    let address = format!("{}/{prefix}", settings.address);
+    reserve_address(settings)?;
+    let address = format!("{}/{}", settings.address, TUNNEL_NETWORK.1);
     ip(&["address", "replace", &address, "scope", "link", "dev", INTERFACE])?;
     ip(&["link", "set", INTERFACE, "up"])
 }
@@ -107,6 +121,9 @@ pub(super) fn remove() -> anyhow::Result<()> {
         && interface.state()?.is_some()
     {
         ip(&["link", "delete", INTERFACE])?;
+    }
+    if TUNNEL_ADDRESSES.into_iter().any(|address| is_address_of_this_host(address.into())) {
+        ip(&["address", "flush", "dev", "lo", "to", &network()])?;
     }
     Ok(())
 }
