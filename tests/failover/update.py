@@ -118,6 +118,11 @@ def main():
             for node in range(1, cluster.count + 1):
                 check(file_ids(cluster, node, names) == ids, f"node {node} reports other file ids")
             if mount:
+                # The mount has signed so far. It must reclaim its files in an encrypted session.
+                stop(cluster, 2)
+                members.serve(2, members.settings(2))
+                members.serves(2)
+                mount.wait_for_progress()
                 mount.finish()
             written = load.end(asked=2)
             print(f"{written} blocks written, none lost; what is new has begun")

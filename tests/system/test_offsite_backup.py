@@ -43,7 +43,7 @@ def test_a_new_cluster_gets_all_files_users_and_limits(new_loop_node, backup):
         create_tree(old.client(share))
     backup.copy()
     for share in shares:
-        old.command("acl", "set", f"{share}/tree/sub dir", "--read", "Everyone")
+        old.command("acl", "set", f"{share}/tree/sub dir", "--read", "Administrators")
         create_old_file(old.client(share), r"tree\later")
     old.command("snapshot", "create")
     backup.copy()

@@ -71,7 +71,7 @@ def test_a_new_cluster_gets_everything(new_loop_node, exits, tmp_path, kind, old
     old.command("share", "add", "whole", "--path", "")
     old.command("acl", "set", "whole", "--full", "Everyone")
     create_tree(old.client())
-    old.command("acl", "set", "data/tree/sub dir", "--read", "Everyone")
+    old.command("acl", "set", "data/tree/sub dir", "--read", "Administrators")
     with (old.volume / "data/thin").open("wb") as file:
         file.truncate(64 << 20)
     (old.volume / "data/late").touch()

@@ -73,7 +73,7 @@ def test_a_connected_client_sees_a_folder_and_a_share_as_they_were_and_the_resto
     node = LAYOUTS[layout](new_loop_node)
     client = node.client()
     create_tree(client)
-    node.command("acl", "set", "data/tree/sub dir", "--read", "Everyone")
+    node.command("acl", "set", "data/tree/sub dir", "--read", "Administrators")
     expected = describe_tree(client)
     snapshot = snapshot_of(node)
     encrypt_tree(client, expected)

@@ -45,7 +45,7 @@ def creation_and_change_time(client, name):
 def test_a_converted_share_looks_the_same_to_a_connected_client_and_takes_a_limit(node):
     client, data = node.client(), node.volume / "data"
     create_tree(client)
-    node.command("acl", "set", "data/tree/sub dir", "--read", "Everyone")
+    node.command("acl", "set", "data/tree/sub dir", "--read", "Administrators")
     fill(data, ["of the host"], "old")
     run("btrfs", "subvolume", "create", data / "nested")
     fill(data / "nested", ["file"], "nested")

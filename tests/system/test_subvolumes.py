@@ -97,7 +97,7 @@ def test_an_overwritten_share_is_restored_from_a_snapshot(new_loop_node, share):
     node = new_loop_node("btrfs").create_with_share(*share)
     client = node.client()
     create_tree(client)
-    node.command("acl", "set", "data/tree/sub dir", "--read", "Everyone")
+    node.command("acl", "set", "data/tree/sub dir", "--read", "Administrators")
     expected = describe_tree(client)
     snapshot = node.command("snapshot", "create").strip()
     encrypt_tree(client, expected)

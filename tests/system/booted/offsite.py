@@ -42,7 +42,7 @@ def share_is_overwritten_and_servers_are_destroyed(trial: Trial) -> None:
     other = set_backup_up(trial)
     with connected() as client:
         create_tree(client)
-        owner.run("holdfast acl set 'projects/tree/sub dir' --read Everyone")
+        owner.run("holdfast acl set 'projects/tree/sub dir' --read Administrators")
         expected = describe_tree(client)
         snapshot = owner.run("holdfast snapshot create")
         owner.run(trial.release.block(PAGE, "backup run"))

@@ -84,7 +84,7 @@ def interrupt_first_backup(trial: Trial, target: Target) -> tuple[dict, str]:
     owner, standby = trial.owner, trial.standby
     with connected() as client:
         create_tree(client)
-        owner.run("holdfast acl set 'projects/tree/sub dir' --read Everyone")
+        owner.run("holdfast acl set 'projects/tree/sub dir' --read Administrators")
         tree = describe_tree(client)
     owner.run(f"""holdfast share add bulk --path bulk --create-directory; cd {MOUNT_POINT}/bulk
         head --bytes {DATA_MIB}M /dev/urandom | split --bytes 5M; sync --file-system .""")
