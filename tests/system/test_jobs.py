@@ -107,6 +107,14 @@ def test_commands_work_on_a_host_without_the_volume(servers):
     for words in (("acl", "show", "data/folder"), ("why", USER, "data/folder")):
         assert remotely(node, *words) == node.command(*words)
 
+    assert "is enforced" in remotely(
+        node, "share", "add", "more", "--path", "more", "--create-directory", "--size-limit", "9M"
+    )
+    assert limit_of(node.volume / "more") == 9 << 20
+    remotely(node, "share", "remove", "more")
+    refusal = node.cluster.run(ARBITER, "share", "add", "nowhere", "--volume", "7", "--path", "/")
+    assert refusal.returncode == 1 and "there is no volume 7" in refusal.stderr, refusal
+
     remotely(node, "share", "deny", "data", "Authenticated Users")
     remotely(node, "snapshot", "restore", snapshot, "data", "--yes")
     assert contents(data) == OLD

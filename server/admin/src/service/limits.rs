@@ -1,10 +1,12 @@
 //! The handlers for size limits: between administrators, the node of a volume, and the root service of its host.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
 use holdfast_cluster::command::ShareSettings;
 use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{FoldedName, NodeId, VolumeId};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
@@ -33,7 +35,7 @@ impl AdminService {
         let result = change.await;
         // An import that fails may have made some changes.
         let after = self.cluster()?.state();
-        for &volume in &self.volumes {
+        for volume in self.volumes_with_shares(&[&before, &after]) {
             let changes =
                 orders::changes(&before, &after, volume, confirmed.filter(|_| result.is_ok()));
             if changes.is_empty() {
@@ -48,6 +50,12 @@ impl AdminService {
             }
         }
         result
+    }
+
+    /// Also the volumes of this node, which may have the quota of a removed share.
+    fn volumes_with_shares(&self, states: &[&ClusterState]) -> BTreeSet<VolumeId> {
+        let shares = states.iter().flat_map(|state| state.configured_shares());
+        shares.map(|share| share.settings.volume).chain(self.volumes.iter().copied()).collect()
     }
 
     /// The acting node. If its host has no service, this node will do as well, and the command can act in the service's place.
@@ -73,7 +81,7 @@ impl AdminService {
         let is_named = |name: &str| names.is_empty() || names.contains(&FoldedName::new(name));
         let deadline = Instant::now() + WAIT_MAX;
         let mut reply = pb::AwaitLimitsReply::default();
-        for &volume in &self.volumes {
+        for volume in self.volumes_with_shares(&[&state]) {
             let limited = state.configured_shares().map(|share| &share.settings).filter(|share| {
                 share.volume == volume
                     && share.policy.size_limit.or(share.policy.home_limit).is_some()

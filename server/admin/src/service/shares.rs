@@ -24,21 +24,7 @@ const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
 impl AdminService {
     pub(super) fn validate_share(&self, share: pb::Share) -> Result<ShareSettings, Status> {
         check_stored_share_name(&share.name)?;
-        let volume = VolumeId(share.volume);
-        if self.volumes.is_empty() {
-            return Err(Status::failed_precondition(
-                "this node is an arbiter and has no volumes, so it cannot check the directory: run the \
-                 command on another host",
-            ));
-        }
-        if !self.volumes.contains(&volume) {
-            let known: Vec<String> = self.volumes.iter().map(|id| id.0.to_string()).collect();
-            return Err(Status::invalid_argument(format!(
-                "there is no volume {}; the configuration of this node has {}",
-                volume.0,
-                known.join(", ")
-            )));
-        }
+        self.ensure_volume_exists(VolumeId(share.volume))?;
         if !share.path.is_empty() {
             VolumePath::parse(&share.path).map_err(|error| {
                 Status::invalid_argument(format!(
@@ -55,6 +41,23 @@ impl AdminService {
             )));
         }
         share_from_proto(share)
+    }
+
+    fn ensure_volume_exists(&self, volume: VolumeId) -> Result<(), Status> {
+        // The configuration of an arbiter names no volumes.
+        let evidence = if self.volumes.is_empty() {
+            if self.cluster()?.state().volume_guid(volume).is_some() {
+                return Ok(());
+            }
+            "no server has ever had it".to_owned()
+        } else {
+            if self.volumes.contains(&volume) {
+                return Ok(());
+            }
+            let known: Vec<String> = self.volumes.iter().map(|id| id.0.to_string()).collect();
+            format!("the configuration of this node has {}", known.join(", "))
+        };
+        Err(Status::invalid_argument(format!("there is no volume {}; {evidence}", volume.0)))
     }
 
     pub(super) async fn add_or_change_share(
