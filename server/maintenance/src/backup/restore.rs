@@ -31,7 +31,7 @@ use super::target::CopyReader;
 use super::volume_root::is_of_cluster;
 use super::work_directory::WorkDirectory;
 use crate::local_node::connect;
-use crate::quota::directory::limit_restored_directory;
+use crate::quota::directory::{lift_restored_limit, limit_restored_directory};
 
 pub const LONG_ABOUT: &str = "Fill the empty volume of a new cluster from a copy.\n\n\
     Run this as root on the host that serves the volume, which must have neither files nor shares. The command fetches all \
@@ -164,10 +164,13 @@ fn fill_volume(
     let directory = File::open(root)?;
     fs::create_dir_all(progress)?;
     rustix::fs::syncfs(&directory)?;
+    let limited_parts = || manifest.parts.iter().filter(|part| part.size_limit.is_some());
+    // An interrupted run may have set limits already, and a full share has no room for what is written again.
+    limited_parts().try_for_each(|part| lift_restored_limit(root, &part.path))?;
     reader.fetch_volume(copy, manifest, root, progress)?;
     distant_times::restore(&manifest.distant_times, root)?;
     give_to_node(context, manifest, root)?;
-    for part in manifest.parts.iter().filter(|part| part.size_limit.is_some()) {
+    for part in limited_parts() {
         limit_restored_directory(root, &part.path, part.size_limit)?;
     }
     rustix::fs::syncfs(&directory)?;

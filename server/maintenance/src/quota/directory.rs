@@ -147,3 +147,12 @@ pub(crate) fn limit_restored_directory(
     }
     directory.set_limit(limit)
 }
+
+/// Undoes [`limit_restored_directory`].
+pub(crate) fn lift_restored_limit(root: &Path, path: &str) -> CommandResult {
+    let Some(directory) = LimitedDirectory::open(root, path)? else { return Ok(()) };
+    match directory.state()? {
+        QuotaState::Ready(DirectoryQuota { limit: Some(_), .. }) => directory.set_limit(None),
+        _ => Ok(()),
+    }
+}
