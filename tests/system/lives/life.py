@@ -148,13 +148,17 @@ class Life:
         """For a step that cannot be taken on a full volume, or in a full share."""
         if "volume full" in self.obstacles:
             self.remove_obstacle("volume full")
-        if self.limits.get(share):
-            # btrfs counts what a share takes when it commits.
-            sync(self.server.volume)
-            with self.client(share).open((), access=READ_ACCESS) as root:
-                is_nearly_full = total_and_free(root)[1] < 1 << 20
-            if is_nearly_full:
-                self.set_limit(share, SIZE_LIMIT_MAX)
+        if self.is_nearly_full(share):
+            self.set_limit(share, SIZE_LIMIT_MAX)
+
+    def is_nearly_full(self, share: str | None) -> bool:
+        if not self.limits.get(share):
+            return False
+        # btrfs counts what a share takes when it commits.
+        sync(self.server.volume)
+        with self.client(share).open((), access=READ_ACCESS) as root:
+            total, free = total_and_free(root)
+        return free < max(1 << 20, total // 8)
 
     def take_snapshot(self) -> None:
         # Snapshots are named by their second.

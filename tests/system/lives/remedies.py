@@ -20,6 +20,9 @@ def carry_out_remedies(life: Life) -> None:
     for obstacle in sorted(life.obstacles):
         life.counts["remedies", obstacle] += 1
         life.remove_obstacle(obstacle)
+    for share in filter(life.is_nearly_full, SHARES):
+        life.counts["remedies", "share full"] += 1
+        life.make_room(share)
     for _ in range(ROUNDS_MAX):
         for gap in life.copy.gaps if life.copy else []:
             close_gap(life, gap)

@@ -22,6 +22,7 @@ WARNINGS = {
     "backup not proved": "the backup of volume 1 is not proved",
     "backup cannot free space": "the backup of volume 1 cannot free space",
     "volume full": "volume 1 is (nearly )?full",
+    "share full": 'share "[a-z]+" is (nearly )?full',
     "restores untidied": "restores of volume 1 cannot be tidied",
     "snapshots fail": "snapshots of volume 1 fail",
     "snapshots incomplete": "snapshots of volume 1 are incomplete",
@@ -56,6 +57,8 @@ def has_cause(life: Life, kind: str, text: str) -> bool:
             return "target rotten" in life.past_obstacles
         case "volume full" | "snapshots fail":
             return "volume full" in life.obstacles
+        case "share full":
+            return life.is_nearly_full(text.split('"')[1])
         case "restores untidied":
             return "volume full" in life.past_obstacles
         case "snapshots incomplete":
