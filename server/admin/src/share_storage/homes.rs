@@ -86,7 +86,10 @@ impl HomeSurvey {
                     matches!(error, QuotaError::Disabled | QuotaError::Unsupported),
                 ),
             };
-            Some(HomeDifference { cause: format!("\"{}\": {cause}", home.path), is_for_service })
+            Some(HomeDifference {
+                cause: format!("\"{}\": {cause}", home.path.as_str()),
+                is_for_service,
+            })
         });
         differences.min_by_key(|difference| !difference.is_for_service)
     }

@@ -176,10 +176,14 @@ impl Observer<'_> {
         let key = pb::LimitOrder::path_of_homes(path);
         let is_overdue =
             self.watch.homes_due_since.is_some_and(|since| now >= since + HOMES_PATIENCE);
-        let reason = match (self.watch.obstacles.get(&key), difference) {
+        let has_service = self.joined.limits.has_service(now);
+        // Without the service, no pass withdraws an obstacle that has ended.
+        let obstacle =
+            self.watch.obstacles.get(&key).filter(|_| has_service || difference.is_some());
+        let reason = match (obstacle, difference) {
             (Some(obstacle), _) => obstacle.clone(),
             (None, Some(difference)) if !difference.is_for_service => difference.cause.clone(),
-            (None, Some(difference)) if is_overdue || !self.joined.limits.has_service(now) => {
+            (None, Some(difference)) if is_overdue || !has_service => {
                 self.reason(&key, &difference.cause)
             }
             (None, _) => return None,
