@@ -114,9 +114,15 @@ pub struct FailoverTracker(Option<FailoverScope>);
 impl FailoverTracker {
     pub fn begins_failover(&mut self, entry: TimelineEntry) -> bool {
         let node = match entry.event {
-            TimelineEvent::FaultInjected { fault, node, .. } => {
-                (fault != Fault::RestartAll).then_some(node)
-            }
+            TimelineEvent::FaultInjected { fault, node, .. } => match fault {
+                Fault::Crash | Fault::Freeze | Fault::Restart => Some(node),
+                Fault::RestartAll => None,
+                // No other fault explains the end of a node.
+                _ => {
+                    self.0 = None;
+                    return true;
+                }
+            },
             TimelineEvent::NodeEnded { node } | TimelineEvent::FenceStarted { node, .. } => {
                 if self.0.as_ref().is_some_and(|scope| scope.explains(node, entry.at)) {
                     return false;

@@ -118,6 +118,8 @@ def test_a_node_that_is_killed_by_hand(cluster):
         (node,) = (node for node in cluster.get("status")["nodes"] if node["id"] == serving_node(cluster))
         os.kill(node["pid"], signal.SIGKILL)
 
+    # The longer pause of an earlier fault at the same node must not pass for this one.
+    compare(cluster, lambda: cluster.post("faults/silence?lasts=1s"))
     compare(cluster, kill)
 
 
