@@ -46,7 +46,11 @@ def copy_by_hand(life: Life, *options: str, killed_at: int = 0) -> None:
         done = life.server.attempt_until(killed_at, "backup", "run", *options, *life.server.state)
     if done.returncode < 0:
         life.counts["kills", "backup run"] += 1
-        run_service(life)
+        if "has not ended" in Status(life).warnings.get("backup fails", ""):
+            life.counts["remedies", "unfinished copy"] += 1
+            copy_by_hand(life)
+        else:
+            run_service(life)
     elif done.returncode == 0:
         if not judge_new_copy(life, is_complete=True):
             raise Violation("`backup run` succeeds without a copy", done.stdout)

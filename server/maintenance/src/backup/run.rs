@@ -62,7 +62,7 @@ pub fn run(arguments: &RunBackupArguments) -> CommandResult {
         (job.run(&directory), source_tree::remove_snapshots(&context.volume.root));
     let target = copied.map_err(|error| record_failure(&context, job.record.clone(), error))?;
 
-    // The copy counts before the pruning, which can take hours.
+    // The proof counts before the pruning, which can take hours.
     context.record(job.record.clone())?;
     let cleaned = removed.and_then(|()| target.prune());
     job.record.cleanup_failure =
@@ -130,11 +130,23 @@ impl<'a> CopyJob<'a> {
         let mut tree = SourceTree::take(context, &shares)?;
         let manifest = describe(context, &tree, settings.len())?;
         let mut description = Description { manifest, settings };
-        let copy = target.store(&mut tree, &mut description)?;
+        let copy = target
+            .store(&mut tree, &mut description, &|manifest| self.warn_of_new_gaps(manifest))?;
         let duration = Duration::from_micros(now_micros().saturating_sub(started_micros));
         self.report(&copy, &description.manifest, duration)?;
+        // The copy counts before its proof, which can take minutes.
+        context.record(self.record.clone())?;
         self.prove_if_due(&*target, &copy, &tree);
         Ok(target)
+    }
+
+    /// The job may be killed after the target has committed the copy, and before its gaps are recorded.
+    fn warn_of_new_gaps(&self, manifest: &Manifest) -> CommandResult {
+        if manifest.gaps.is_empty() || manifest.gaps == self.context.recorded_gaps().1 {
+            return Ok(());
+        }
+        let failure = "the last attempt has not ended, and its copy lacks entries".to_owned();
+        self.context.record(pb::Backup { failure, ..self.record.clone() })
     }
 
     fn report(

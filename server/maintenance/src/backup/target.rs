@@ -14,6 +14,9 @@ use super::source_tree::SourceTree;
 #[error("{0}")]
 pub struct Damage(pub String);
 
+/// Gets the complete manifest before the copy becomes the newest one at the target.
+pub type BeforeCommit<'a> = dyn Fn(&Manifest) -> CommandResult + 'a;
+
 /// A target as the cluster uses it. One copy calls the methods in their order.
 pub trait CopyWriter {
     /// Reaches the target. With `is_full`, the copy that follows relies on nothing that the target has.
@@ -24,6 +27,7 @@ pub trait CopyWriter {
         &mut self,
         tree: &mut SourceTree,
         description: &mut Description,
+        before_commit: &BeforeCommit<'_>,
     ) -> anyhow::Result<CopySummary>;
 
     /// What the files of a sample must stay below, together.

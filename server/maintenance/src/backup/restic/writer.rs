@@ -23,7 +23,7 @@ use crate::backup::gap::{Gap, GapCause};
 use crate::backup::manifest::Description;
 use crate::backup::settings::{BackupSettings, SettingsDirectory};
 use crate::backup::source_tree::{SourceTree, TreeKind};
-use crate::backup::target::{CopyReader, CopyWriter, Damage};
+use crate::backup::target::{BeforeCommit, CopyReader, CopyWriter, Damage};
 use crate::tree::removal::remove_path;
 
 /// A proof fetches so much in files, and as much again in pack files of any copy, which covers the larger files.
@@ -223,6 +223,7 @@ impl CopyWriter for ResticWriter<'_> {
         &mut self,
         tree: &mut SourceTree,
         description: &mut Description,
+        before_commit: &BeforeCommit<'_>,
     ) -> anyhow::Result<CopySummary> {
         let Repository { restic, .. } = &self.repository;
         let name = self.unused_name(Duration::from_micros(tree.taken_micros));
@@ -232,6 +233,7 @@ impl CopyWriter for ResticWriter<'_> {
             self.store_files(tree, &tags)?;
 
         description.manifest.set_results(&tree.survey.gaps, added);
+        before_commit(&description.manifest)?;
         let missing = description.manifest.gap_count;
         let tags = format!(
             "{tags},files={files},missing={missing},size={},added={added}",

@@ -26,7 +26,7 @@ use crate::backup::manifest::{Description, Part, PartName};
 use crate::backup::settings::SettingsDirectory;
 use crate::backup::source_tree::{SourceTree, TreeKind};
 use crate::backup::ssh::RemoteHost;
-use crate::backup::target::CopyWriter;
+use crate::backup::target::{BeforeCommit, CopyWriter};
 use crate::backup::work_directory::WorkDirectory;
 use crate::tree::paths::{open_beneath, pinned_path};
 
@@ -68,6 +68,7 @@ impl SiteWriter {
         &mut self,
         tree: &mut SourceTree,
         description: &mut Description,
+        before_commit: &BeforeCommit<'_>,
     ) -> anyhow::Result<CopySummary> {
         tree.remove_unsendable(&self.suspects)?;
         let parents = self.directory.snapshots()?;
@@ -89,6 +90,7 @@ impl SiteWriter {
             self.arrived.push(part.name.clone());
         }
         description.manifest.set_results(&tree.survey.gaps, sent_bytes);
+        before_commit(&description.manifest)?;
         let reply = String::from_utf8_lossy_owned(self.site.call(COMMIT, &description.encode()?)?);
         self.arrived = description.manifest.parts.iter().map(|part| part.name.clone()).collect();
         let name = printable(reply.lines().last().unwrap_or_default());
@@ -177,13 +179,14 @@ impl CopyWriter for SiteWriter {
         &mut self,
         tree: &mut SourceTree,
         description: &mut Description,
+        before_commit: &BeforeCommit<'_>,
     ) -> anyhow::Result<CopySummary> {
         if tree.kind != TreeKind::Btrfs {
             bail!(
                 "the volume is not on btrfs any more. Name a target of restic with `holdfast backup set`"
             );
         }
-        let sent = self.send_all(tree, description);
+        let sent = self.send_all(tree, description, before_commit);
         // Also after a failure, the parts that have arrived spare the next attempt their transfer.
         let cleaned = self.delete_useless_snapshots();
         sent.and_then(|copy| cleaned.map(|()| copy))
