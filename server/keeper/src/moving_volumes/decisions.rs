@@ -72,10 +72,11 @@ pub fn step_for_copies(
 }
 
 /// True if a host without the grant may keep its mount: no other host has been granted the volume since, so the next grant
-/// can continue with that mount.
-pub fn may_keep_mount(volume: &MovingVolume, mount: MountState) -> bool {
+/// can continue with that mount. A host that has lost its disk gets no grant, and its disk is examined only without a mount.
+pub fn may_keep_mount(volume: &MovingVolume, node: NodeId, mount: MountState) -> bool {
     volume.owner.is_none()
         && volume.failure.is_none()
+        && volume.host(node).is_none_or(|host| !host.report.is_behind)
         && mount == MountState::Mounted { epoch: volume.epoch }
 }
 

@@ -145,10 +145,13 @@ impl<N: Node> VolumeKeeper<N> {
 
     /// True if this host has a mount that neither a grant nor the next one can use.
     pub(super) fn has_stale_mount(&self) -> bool {
+        let own_id = self.node.incarnation().node;
         let mount = self.observations.lock().mount();
         mount != MountState::Detached
             && self.own_grant().is_none()
-            && !self.record().is_some_and(|volume| decisions::may_keep_mount(&volume, mount))
+            && !self
+                .record()
+                .is_some_and(|volume| decisions::may_keep_mount(&volume, own_id, mount))
     }
 
     /// `None` until the device has responded, or has failed to.

@@ -105,6 +105,8 @@ fn rare_pairs_violate_no_oracle() {
         "drbd serving+0 owner-log-disk:returns-empty reaction+10 standby-data-disk:hangs-and-fails",
         // A restarted helper abandons a suspended mount that has lost its disk during an orderly detach.
         "drbd moving+1 owner-data-disk:hangs-and-fails reaction+8 owner-helper:hangs-and-fails",
+        // A host without a grant and without its disk gives its mount up, so that the disk can return.
+        "drbd serving+0 owner-data-disk:hangs-and-fails reaction+4 standby-helper:stops",
         // An owner that writes nothing gives a failed disk up.
         "shared-disk serving+0 volume:is-full rest owner-storage-path:stops",
     ] {
