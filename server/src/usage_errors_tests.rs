@@ -21,7 +21,7 @@ const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     ("completions csh", "invalid value 'csh'", "bash, elvish, fish"),
     ("users list", "unrecognized subcommand 'users'", "'user'"),
     ("user rename jane", "unrecognized subcommand 'rename'", "the commands are add, passwd"),
-    ("share rename a b", "unrecognized subcommand 'rename'", "the commands are add, set, list"),
+    ("share move a b", "unrecognized subcommand 'move'", "the commands are add, set"),
     ("node start 2", "unrecognized subcommand 'start'", "`systemctl start holdfast`"),
     ("node restart 2", "unrecognized subcommand 'restart'", "drains it first"),
     ("node reboot 2", "unrecognized subcommand 'reboot'", "the commands are status, fence"),
