@@ -196,7 +196,7 @@ fn a_dev_cluster_is_administered_and_its_node_comes_back() {
     assert!(dev.child.wait().unwrap().success());
     let screen = lines.map(Result::unwrap).collect::<Vec<_>>().join("\n");
     assert!(screen.contains(&format!("node 1 (pid {first}) ended: killed (signal 9)")), "{screen}");
-    assert!(screen.contains("smbclient //127.0.0.1/demo"), "{screen}");
+    assert!(screen.contains("smbclient //127.0.0.100/demo"), "{screen}");
 }
 
 #[test]

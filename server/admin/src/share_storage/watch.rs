@@ -19,7 +19,7 @@ use crate::pb::{self, share_condition::Kind};
 const SERVICE_SILENCE_MAX: Duration = Duration::from_secs(12);
 /// The pause before a pass is repeated for the same orders.
 const RETRY_INTERVAL: Duration = Duration::from_secs(8);
-/// The same pause while home directories appear, or use up their share's limit.
+/// The pause between passes while home directories appear, or use up their share's limit.
 const HOMES_INTERVAL: Duration = Duration::from_secs(2);
 /// The conditions travel with every contact between two nodes.
 const REPORTED_CONDITIONS_MAX: usize = 50;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_admin::pb;
-use holdfast_maintenance::quota::limit_of;
+use holdfast_maintenance::quota::share_limits::limit_of;
 use holdfast_system::size::format_bytes;
 use holdfast_terminal::CommandResult;
 use holdfast_terminal::listing::TableColumns;

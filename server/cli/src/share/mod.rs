@@ -324,7 +324,7 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     let reply = client.request_share(request).await?;
     println!("Share \"{}\" is added.", arguments.name);
     print_reply(&reply);
-    if quota::has_any_limit(&share) {
+    if quota::share_limits::has_any_limit(&share) {
         limits::report(&mut client, &arguments.node, Some(&share.name)).await;
     }
     arguments.snapshots.apply(&arguments.node, share.volume).await?;
@@ -374,8 +374,9 @@ async fn remove(name: &str, is_dry_run: bool, node: &NodeSelector) -> CommandRes
             &consequences,
         );
     }
-    let was_limited =
-        find_share(&mut client, name).await.is_ok_and(|share| quota::has_any_limit(&share));
+    let was_limited = find_share(&mut client, name)
+        .await
+        .is_ok_and(|share| quota::share_limits::has_any_limit(&share));
     client.remove_share(name).await?;
     if was_limited {
         limits::report(&mut client, node, Some(name)).await;

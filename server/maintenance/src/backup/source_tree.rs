@@ -23,7 +23,7 @@ use super::gap::{Gap, GapCause, PATH_BYTES_MAX, is_within};
 use super::manifest::{Part, PartName};
 use super::survey::{Depth, Survey, read_to_end, survey};
 use super::work_directory::WorkDirectory;
-use crate::quota::limit_of;
+use crate::quota::share_limits::limit_of;
 use crate::restore::{PausedRefills, PausedRestores};
 use crate::tree::paths::{open_beneath, path_on_host, pinned_path};
 use crate::tree::removal::remove_entry;

@@ -10,7 +10,7 @@ use holdfast_terminal::{CommandResult, block_on};
 use super::change::Change;
 use super::shares::{find_share_on, path_on_volume};
 use crate::local_node::connect;
-use crate::quota::limit_of;
+use crate::quota::share_limits::limit_of;
 use crate::restore::{Conversion, DAYS_KEPT, LockedVolume};
 use crate::tree::walk::{is_within, shown};
 use crate::volume_job::ServedVolume;

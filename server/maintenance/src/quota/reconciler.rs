@@ -27,7 +27,7 @@ pub(crate) type Checkpoint<'c> = dyn FnMut(Option<u64>) -> CommandResult + 'c;
 pub(crate) struct Reconciler<'r> {
     root: &'r Path,
     record: LimitRecord,
-    /// Those of the node, and a removal for each other directory in the record.
+    /// The node's orders, and a removal for each other directory in the record.
     pub orders: Vec<LimitOrder>,
 }
 

@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 
 use holdfast_admin::pb;
 
-use crate::quota::limit_of;
+use crate::quota::share_limits::limit_of;
 use crate::tree::homes::home_paths;
 use crate::tree::walk::is_within;
 

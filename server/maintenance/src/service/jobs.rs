@@ -35,7 +35,7 @@ const UNREPORTED_LINES_MAX: usize = 1_000;
 #[derive(Clone)]
 struct JobTaker {
     config: NodeConfig,
-    /// Those of `holdfast maintenance job`. Nothing in them comes from the node.
+    /// The arguments of `holdfast maintenance job`. Nothing in them comes from the node.
     arguments: [OsString; 6],
 }
 

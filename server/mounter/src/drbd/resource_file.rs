@@ -45,7 +45,7 @@ impl MirrorEnds {
         Ok(new_node.map_or(present.clone(), |node| secret_for(&present, node)))
     }
 
-    /// The same mirror between other addresses.
+    /// Replaces the addresses of both ends, and keeps the port.
     pub fn between(self, own: IpAddr, peer: IpAddr) -> MirrorEnds {
         let port = self.own.port();
         MirrorEnds {

@@ -65,7 +65,7 @@ async fn older_dialects_get_no_new_share_flags() {
     cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
         required: false,
         accept_unencrypted: true,
-        marked_shares_only: false,
+        marked_shares_only: true,
     }));
     for dialect in ALL {
         let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
