@@ -17,6 +17,7 @@ RECORDED = {
     "beyond the limit": "btrfs send; set_limit; take_snapshot; repeat_backup_set",
     "wrong clocks": "btrfs send; set_clock; set_clock site=site; wait",
     "thin disk": "btrfs send; trim_thin_disk; wait; trim_thin_disk",
+    "killed restore": "btrfs restic; restore_snapshot share=homes killed_at=10; restore_snapshot share=homes",
     "remote time": "btrfs restic; set_metadata year=2400",
 }
 SEEDS = 500

@@ -56,7 +56,7 @@ pub(super) enum ApiRequest {
     },
 }
 
-/// Who has sent a request.
+/// The sender of a request.
 pub(super) struct Caller {
     pub token: String,
     pub role: Role,

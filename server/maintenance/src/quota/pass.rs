@@ -23,7 +23,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const LOCK_WAIT_SECONDS: u64 = 3;
 const RESTORE_OBSTACLE: &str = "a restore is under way on the volume. The maintenance service sets the quota when that has ended";
 
-/// Who makes a pass.
+/// The process that makes a pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
     Service,

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use holdfast_vfs::byte_names::encode_name;
-use holdfast_vfs::local::restore::open_directory;
+use holdfast_vfs::local::restore::{entry_names, open_directory};
 use rustix::fs::{Gid, IFlags, Mode, OFlags, SeekFrom, Uid};
 use rustix::io::Errno;
 
@@ -39,12 +39,20 @@ impl Owner {
                 created?;
             }
             directory = open_directory(&directory, name)?;
-            if created.is_ok() {
+            if created.is_ok() || was_never_taken(&directory)? {
                 self.take(&directory)?;
             }
         }
         Ok(directory)
     }
+}
+
+/// True for a directory as root creates it. A process that is killed right afterwards leaves it so, and the node cannot enter it.
+fn was_never_taken(directory: &OwnedFd) -> Result<bool, Errno> {
+    let status = rustix::fs::fstat(directory)?;
+    Ok(status.st_uid == Uid::ROOT.as_raw()
+        && status.st_mode & 0o777 == Mode::RWXU.bits()
+        && entry_names(directory.as_fd())?.is_empty())
 }
 
 /// Creates the file `name` with the data and the holes of `source`. Shares their blocks where the file system can.
