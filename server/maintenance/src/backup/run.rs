@@ -131,7 +131,7 @@ impl<'a> CopyJob<'a> {
         let manifest = describe(context, &tree, settings.len())?;
         let mut description = Description { manifest, settings };
         let copy = target
-            .store(&mut tree, &mut description, &|manifest| self.warn_of_new_gaps(manifest))?;
+            .store(&mut tree, &mut description, &|manifest| self.warn_of_changed_gaps(manifest))?;
         let duration = Duration::from_micros(now_micros().saturating_sub(started_micros));
         self.report(&copy, &description.manifest, duration)?;
         // The copy counts before its proof, which can take minutes.
@@ -141,11 +141,12 @@ impl<'a> CopyJob<'a> {
     }
 
     /// The job may be killed after the target has committed the copy, and before its gaps are recorded.
-    fn warn_of_new_gaps(&self, manifest: &Manifest) -> CommandResult {
-        if manifest.gaps.is_empty() || manifest.gaps == self.context.recorded_gaps().1 {
+    fn warn_of_changed_gaps(&self, manifest: &Manifest) -> CommandResult {
+        if manifest.gaps == self.context.recorded_gaps().1 {
             return Ok(());
         }
-        let failure = "the last attempt has not ended, and its copy lacks entries".to_owned();
+        let failure =
+            "the last attempt has not ended, so it is unknown what its copy lacks".to_owned();
         self.context.record(pb::Backup { failure, ..self.record.clone() })
     }
 
