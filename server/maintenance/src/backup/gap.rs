@@ -20,7 +20,7 @@ pub enum GapCause {
     Mount,
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Gap {
     /// From the root of the volume. A directory stands for all that it contains.
     pub path: String,

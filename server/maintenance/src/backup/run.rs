@@ -130,8 +130,9 @@ impl<'a> CopyJob<'a> {
         let mut tree = SourceTree::take(context, &shares)?;
         let manifest = describe(context, &tree, settings.len())?;
         let mut description = Description { manifest, settings };
-        let copy = target
-            .store(&mut tree, &mut description, &|manifest| self.warn_of_changed_gaps(manifest))?;
+        let copy = target.store(&mut tree, &mut description, &|manifest| {
+            self.warn_of_unrecorded_gaps(manifest)
+        })?;
         let duration = Duration::from_micros(now_micros().saturating_sub(started_micros));
         self.report(&copy, &description.manifest, duration)?;
         // The copy counts before its proof, which can take minutes.
@@ -141,8 +142,8 @@ impl<'a> CopyJob<'a> {
     }
 
     /// The job may be killed after the target has committed the copy, and before its gaps are recorded.
-    fn warn_of_changed_gaps(&self, manifest: &Manifest) -> CommandResult {
-        if manifest.gaps == self.context.recorded_gaps().1 {
+    fn warn_of_unrecorded_gaps(&self, manifest: &Manifest) -> CommandResult {
+        if manifest.gap_count == 0 && self.record.gap_count == 0 {
             return Ok(());
         }
         let failure =
