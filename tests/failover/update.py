@@ -119,7 +119,8 @@ def main():
                 check(file_ids(cluster, node, names) == ids, f"node {node} reports other file ids")
             if mount:
                 # The mount has signed so far. It must reclaim its files in an encrypted session.
-                stop(cluster, 2)
+                members.running[2].terminate()
+                until("node 2 ends", lambda: members.running[2].poll() is not None)
                 members.serve(2, members.settings(2))
                 members.serves(2)
                 mount.wait_for_progress()

@@ -7,7 +7,7 @@ from .copies import is_large_stream, locate
 from .life import SHARES, Life, Violation
 from .share import RECYCLE_BIN, SharePath
 from .status import Status, run_service
-from .view import MADE_BY_ROOT, is_unreadable, is_within
+from .view import MADE_BY_ROOT, SIZE_LIMIT_MAX, is_unreadable, is_within
 
 # A remedy can bring the next gap to light, such as that of a copy which a full disk has kept from being made.
 ROUNDS_MAX = 3
@@ -22,7 +22,7 @@ def carry_out_remedies(life: Life) -> None:
         life.remove_obstacle(obstacle)
     for share in filter(life.is_nearly_full, SHARES):
         life.counts["remedies", "share full"] += 1
-        life.make_room(share)
+        life.set_limit(share, life.limits[share] + SIZE_LIMIT_MAX)
     for _ in range(ROUNDS_MAX):
         for gap in life.copy.gaps if life.copy else []:
             close_gap(life, gap)
