@@ -4,7 +4,7 @@ from .case import step
 from .clock import HOUR
 from .copies import bounded_cost, judge_new_copy
 from .life import DIARY, Life, Violation
-from .status import FAILURES, Status, run_service
+from .status import FAILURES, UNFINISHED, Status, run_service
 
 # Each is longer than any interval of the schedule, and the last two are longer than that of the proof.
 PAUSES_IN_HOURS = (3, 3, 3, 30, 24 * 45)
@@ -46,7 +46,7 @@ def copy_by_hand(life: Life, *options: str, killed_at: int = 0) -> None:
         done = life.server.attempt_until(killed_at, "backup", "run", *options, *life.server.state)
     if done.returncode < 0:
         life.counts["kills", "backup run"] += 1
-        if "has not ended" in Status(life).warnings.get("backup fails", ""):
+        if UNFINISHED in Status(life).warnings.get("backup fails", ""):
             life.counts["remedies", "unfinished copy"] += 1
             copy_by_hand(life)
         else:

@@ -27,6 +27,7 @@ WARNINGS = {
     "snapshots fail": "snapshots of volume 1 fail",
     "snapshots incomplete": "snapshots of volume 1 are incomplete",
 }
+UNFINISHED = "the last attempt has not ended"
 # One of these follows each `backup run` that has not succeeded.
 FAILURES = {"backup fails", "backup damaged", "backup not proved", "backup cannot free space"}
 
@@ -49,6 +50,8 @@ def classify(finding: str) -> str:
 
 def has_cause(life: Life, kind: str, text: str) -> bool:
     match kind:
+        case "backup fails" if UNFINISHED in text:
+            return life.counts["kills", "backup run"] > 0
         case "backup lacks entries":
             return bool(life.copy and life.copy.gaps)
         case "backup fails" | "backup overdue" | "backup not proved" | "backup cannot free space":
