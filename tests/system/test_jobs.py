@@ -108,7 +108,7 @@ def test_commands_work_on_a_host_without_the_volume(servers):
         assert remotely(node, *words) == node.command(*words)
 
     assert "is enforced" in remotely(
-        node, "share", "add", "more", "--path", "more", "--create-directory", "--size-limit", "9M"
+        node, "share", "add", "more", "--path", "more", "--create-directory", "--size-limit", "9MiB"
     )
     assert limit_of(node.volume / "more") == 9 << 20
     remotely(node, "share", "remove", "more")
