@@ -150,8 +150,9 @@ impl SegmentWriter {
     }
 
     async fn write_at_end(&self, bytes: &[u8]) -> Result<(), WalError> {
-        let failed = WalError::io_or_full(format!("writing {}", segment::name(self.active)));
-        self.file.write_at(self.length, bytes).await.map_err(failed)
+        let operation = || format!("writing {}", segment::name(self.active));
+        let written = self.file.write_at(self.length, bytes).await;
+        written.map_err(|error| WalError::io_or_full(operation())(error))
     }
 
     /// Makes the group that was written durable, and returns where its entries stand.
@@ -160,8 +161,8 @@ impl SegmentWriter {
         shared: &WalShared,
         group: WriteGroup,
     ) -> Result<Vec<(LogPosition, SegmentOffset)>, WalError> {
-        let name = segment::name(self.active);
-        self.file.sync_data().await.map_err(WalError::io(format!("syncing {name}")))?;
+        let operation = || format!("syncing {}", segment::name(self.active));
+        self.file.sync_data().await.map_err(|error| WalError::io(operation())(error))?;
         self.length += group.bytes.len() as u64;
         self.metadata = group.metadata;
         let highest = self.segments.entry(self.active).or_default();

@@ -379,7 +379,7 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
     let before_files = pb::Snapshot {
         format: SNAPSHOT_FORMAT,
         time: state.time.to_pb(),
-        cluster: state.cluster.as_ref().map(ProtobufCodec::to_pb),
+        cluster: state.cluster().map(ProtobufCodec::to_pb),
         counters: Some(state.counters.to_pb()),
         nodes: state.nodes.iter().map(|(id, node)| (*id, node.clone()).to_pb()).collect(),
         shares: state.shares.values().map(ProtobufCodec::to_pb).collect(),
@@ -463,7 +463,7 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
     let forgotten_before = message.authenticators_forgotten_before;
     let mut state = ClusterState {
         time: ProtobufCodec::from_pb(message.time)?,
-        cluster: message.cluster.map(ProtobufCodec::from_pb).transpose()?,
+        cluster: message.cluster.map(ClusterInfo::from_pb).transpose()?.map(Arc::new),
         counters: required(message.counters, "counters")?,
         replay_cache: replay_cache_from_pb(message.authenticators, forgotten_before)?,
         provisional_opens: provisional_opens_from_pb(message.provisional_opens),

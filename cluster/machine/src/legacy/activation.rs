@@ -16,7 +16,7 @@ impl ClusterState {
         let previous = self.version();
         let reaches = |version| previous < version && version <= next;
         let share_volumes: Vec<_> = self.shares().map(|share| share.settings.volume).collect();
-        let Some(cluster) = &mut self.cluster else { return };
+        let Some(cluster) = self.cluster_mut() else { return };
         let break_ack_millis = &mut cluster.timers.break_ack_persistent_millis;
         if reaches(RELEASE_0_2) && *break_ack_millis == SHORT_BREAK_ACK_MILLIS {
             *break_ack_millis = ClusterTimers::default().break_ack_persistent_millis;

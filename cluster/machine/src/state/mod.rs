@@ -122,7 +122,8 @@ impl Default for IdCounters {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct ClusterState {
     pub(crate) time: LogTime,
-    pub(crate) cluster: Option<ClusterInfo>,
+    /// Shared, because it grows with snapshots and tokens, and the state is copied for each command.
+    pub(crate) cluster: Option<Arc<ClusterInfo>>,
     pub(crate) counters: IdCounters,
     pub(crate) nodes: OrdMap<NodeId, NodeRecord>,
     /// Nodes that were removed from the cluster.
@@ -192,6 +193,10 @@ impl ClusterState {
         let elapsed = entry.elapsed_nanos.min(LogTime::STEP_MAX_NANOS);
         self.time = LogTime(self.time.0.saturating_add(elapsed));
         StateTransition::new(self, index, entry.submit).run(&entry.command)
+    }
+
+    pub(crate) fn cluster_mut(&mut self) -> Option<&mut ClusterInfo> {
+        self.cluster.as_mut().map(Arc::make_mut)
     }
 
     /// A copy for checks that run often. The remembered outcomes are most of a small state.

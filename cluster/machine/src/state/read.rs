@@ -26,7 +26,7 @@ impl ClusterState {
 
     /// The cluster's identity, once it is bootstrapped.
     pub fn cluster(&self) -> Option<&ClusterInfo> {
-        self.cluster.as_ref()
+        self.cluster.as_deref()
     }
 
     /// The active version of the state machine ([`crate::version`]).

@@ -10,7 +10,7 @@ impl StateTransition<'_> {
             self.state.nodes().all(|(_, record)| record.identity.supported_version() >= version);
         require!(all_support, CommandRefusal::OldVersion);
         self.state.legacy_convert_to(version);
-        if let Some(cluster) = &mut self.state.cluster {
+        if let Some(cluster) = self.state.cluster_mut() {
             cluster.version = cluster.version.max(version);
         }
         Ok(Outcome::Done)

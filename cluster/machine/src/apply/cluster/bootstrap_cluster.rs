@@ -84,7 +84,7 @@ impl StateTransition<'_> {
             Some(cluster) if identity_of(cluster) == info => Ok(Outcome::Done),
             Some(_) => Err(CommandRefusal::Exists),
             None => {
-                self.state.cluster = Some(info);
+                self.state.cluster = Some(info.into());
                 Ok(Outcome::Done)
             }
         }

@@ -12,7 +12,7 @@ impl StateTransition<'_> {
         granted: Privileges,
         revoked: Privileges,
     ) -> CommandResult {
-        let grants = &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.privileges;
+        let grants = &mut self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?.privileges;
         match grants.binary_search_by(|grant| grant.sid.cmp(sid)) {
             Ok(index) => {
                 grants[index].privileges = grants[index].privileges.without(revoked) | granted

@@ -13,8 +13,7 @@ impl StateTransition<'_> {
         if !commands.iter().all(is_setting) {
             return Err(CommandRefusal::InvalidParameter);
         }
-        let slot =
-            &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.staged_settings;
+        let slot = &mut self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?.staged_settings;
         let mut staged = match slot {
             _ if part == 0 => StagedSettings { transaction, ..StagedSettings::default() },
             Some(staged) if staged.transaction == transaction && staged.parts == part => {
@@ -33,7 +32,7 @@ impl StateTransition<'_> {
     }
 
     pub(in crate::apply) fn commit_settings(&mut self, next_rid: u32) -> CommandResult {
-        let staged = self.state.cluster.as_mut().and_then(|cluster| cluster.staged_settings.take());
+        let staged = self.state.cluster_mut().and_then(|cluster| cluster.staged_settings.take());
         if self.state.next_rid() != next_rid {
             return Err(CommandRefusal::Exists);
         }

@@ -6,8 +6,7 @@ use crate::state::limits;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn add_console_token(&mut self, token: &ConsoleToken) -> CommandResult {
-        let tokens =
-            &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.console_tokens;
+        let tokens = &mut self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?.console_tokens;
         if token.name.is_empty() || token.name.len() > limits::TEXT_BYTES {
             return Err(CommandRefusal::InvalidParameter);
         }
@@ -25,8 +24,7 @@ impl StateTransition<'_> {
     }
 
     pub(in crate::apply) fn remove_console_token(&mut self, name: &str) -> CommandResult {
-        let tokens =
-            &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.console_tokens;
+        let tokens = &mut self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?.console_tokens;
         let position = tokens.iter().position(|token| token.name == name);
         tokens.remove(position.ok_or(CommandRefusal::NotFound)?);
         Ok(Outcome::Done)

@@ -5,7 +5,7 @@ use crate::state::limits;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn count_day(&mut self, day: u32) -> CommandResult {
-        let days = &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.counted_days;
+        let days = &mut self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?.counted_days;
         if !days.contains(&day) {
             days.push_back(day);
         }

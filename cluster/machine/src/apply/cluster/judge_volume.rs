@@ -15,7 +15,7 @@ impl StateTransition<'_> {
         if unfit.is_some_and(|reason| reason.len() > limits::TEXT_BYTES) {
             return Err(CommandRefusal::InvalidParameter);
         }
-        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let cluster = self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?;
         let volumes = &mut cluster.unfit_volumes;
         match (volumes.binary_search_by_key(&volume, |record| record.volume), unfit) {
             (Ok(at), Some(reason)) => reason.clone_into(&mut volumes[at].reason),

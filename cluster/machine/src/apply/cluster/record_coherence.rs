@@ -28,7 +28,7 @@ impl StateTransition<'_> {
         if !is_comparable || !is_authoritative {
             return Err(CommandRefusal::NotFound);
         }
-        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let cluster = self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?;
         for record in &mut cluster.coherence_records {
             if record.volume == volume && (record.node == node || passed && record.node == partner)
             {
@@ -40,7 +40,7 @@ impl StateTransition<'_> {
     }
 
     fn add_coherence_record(&mut self, volume: VolumeId, node: NodeId) -> CommandResult {
-        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let cluster = self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?;
         let records = &mut cluster.coherence_records;
         let at =
             records.binary_search_by_key(&(volume, node), |record| (record.volume, record.node));

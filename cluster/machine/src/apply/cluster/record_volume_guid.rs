@@ -12,7 +12,7 @@ impl StateTransition<'_> {
         guid: Guid,
         replace: bool,
     ) -> CommandResult {
-        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let cluster = self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?;
         let records = &mut cluster.volume_marks;
         match records.binary_search_by_key(&volume, |record| record.volume) {
             Ok(at) if records[at].guid == guid => {}
@@ -32,7 +32,7 @@ impl StateTransition<'_> {
     /// An administrator has adopted the submitter's storage. If that is a copy, earlier tests were about the original.
     fn prefer_storage_of_submitter(&mut self, volume: VolumeId) {
         if self.state.has_other_storage(volume, self.submitter().node)
-            && let Some(cluster) = &mut self.state.cluster
+            && let Some(cluster) = self.state.cluster_mut()
         {
             for record in
                 cluster.coherence_records.iter_mut().filter(|record| record.volume == volume)

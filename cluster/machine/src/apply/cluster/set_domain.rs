@@ -9,7 +9,7 @@ impl StateTransition<'_> {
         &mut self,
         settings: Option<&DomainSettings>,
     ) -> CommandResult {
-        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let cluster = self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?;
         if settings.is_some_and(|settings| {
             settings.realm.len().max(settings.short_name.len()) > limits::TEXT_BYTES
                 || settings.keytab.0.len() > limits::KEYTAB_BYTES

@@ -9,7 +9,7 @@ impl StateTransition<'_> {
         accept_unencrypted: bool,
         marked_shares_only: bool,
     ) -> CommandResult {
-        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let cluster = self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?;
         cluster.encrypt_data = required;
         cluster.accept_unencrypted = accept_unencrypted;
         cluster.encrypt_marked_shares_only = marked_shares_only;

@@ -77,7 +77,7 @@ impl StateTransition<'_> {
                 let share = self.state.shares.get_mut(&FoldedName::new(name));
                 &mut share.ok_or(CommandRefusal::NotFound)?.audit
             }
-            None => &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.audit,
+            None => &mut self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?.audit,
         };
         *audit = kinds;
         self.record_access_change();
@@ -86,7 +86,7 @@ impl StateTransition<'_> {
 
     /// Has nodes evaluate the access of clients that are connected to shares.
     pub(super) fn record_access_change(&mut self) {
-        if let Some(cluster) = &mut self.state.cluster {
+        if let Some(cluster) = self.state.cluster_mut() {
             cluster.access_changed = self.index;
         }
     }

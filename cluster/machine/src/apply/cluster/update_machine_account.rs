@@ -9,7 +9,7 @@ impl StateTransition<'_> {
         &mut self,
         update: &MachineAccountUpdate,
     ) -> CommandResult {
-        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let cluster = self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?;
         let settings = cluster.domain.as_mut().ok_or(CommandRefusal::NotFound)?;
         let account = &mut cluster.machine_account;
         if !is_within_limits(update) {

@@ -10,9 +10,7 @@ use crate::state::{SnapshotCatalog, SnapshotRecord, SnapshotStatus, SnapshotWork
 
 impl StateTransition<'_> {
     pub(super) fn catalog_mut(&mut self) -> Result<&mut SnapshotCatalog, CommandRefusal> {
-        Ok(Arc::make_mut(
-            &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.snapshots,
-        ))
+        Ok(Arc::make_mut(&mut self.state.cluster_mut().ok_or(CommandRefusal::NotFound)?.snapshots))
     }
 
     pub(in crate::apply) fn set_snapshot_schedule(

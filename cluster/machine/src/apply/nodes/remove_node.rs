@@ -35,7 +35,7 @@ impl StateTransition<'_> {
                 "a node is removed after its end"
             );
         }
-        if let Some(cluster) = &mut self.state.cluster {
+        if let Some(cluster) = self.state.cluster_mut() {
             cluster.coherence_records.retain(|record| record.node != node);
         }
         self.remove_fencer(node);
