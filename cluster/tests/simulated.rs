@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::command::NodeIncarnation;
+use holdfast_cluster::command::{Command, NodeIncarnation};
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::kv::{DiskStore, KeyValueStore};
@@ -21,7 +21,7 @@ use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::raft::{
     BootstrapConfig, ClusterMember, DataDirectoryRecord, MemberConfig, MemberPorts,
 };
-use holdfast_proto::types::NodeId;
+use holdfast_proto::types::{NodeId, SessionId};
 use madsim::net::NetSim;
 use madsim::rand::Rng;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
@@ -512,6 +512,71 @@ fn commits_go_on_whichever_follower_freezes() {
             Handle::current().resume(id);
             sleep(PROMPT).await;
         }
+    });
+}
+
+/// Runs `test` on three idle nodes. It gets the two followers.
+fn with_followers(test: impl AsyncFnOnce(&mut TestCluster, [u64; 2])) {
+    Runtime::with_seed_and_config(number("SEED", 5), madsim::Config::default()).block_on(async {
+        let mut world = TestCluster::new(2, 3);
+        world.shared.load_stopped.store(1, Ordering::Relaxed);
+        world.advance(Duration::from_secs(8)).await;
+        let leader = world.leader().await.expect("a leader");
+        test(&mut world, [leader % 3 + 1, (leader + 1) % 3 + 1]).await;
+        assert!(world.shared.registry.ended.lock().is_empty(), "no node was fenced");
+    });
+}
+
+/// Has a node submit a client's commands, twice as many as it takes to lead. Returns the leader afterwards.
+async fn work_on(world: &TestCluster, node: u64) -> Option<u64> {
+    let (host, handle) = &world.machines[&node];
+    let member = host.up.lock().clone().expect("a node");
+    let work = handle.spawn(async move {
+        for _ in 0..2 * MemberConfig::DEFAULT_COMMANDS_TO_LEAD {
+            let command = Command::CloseOpens { session: SessionId(1), opens: Vec::new() };
+            member.submit(command).await.expect("an outcome");
+        }
+    });
+    work.await.expect("no panic");
+    sleep(Duration::from_secs(1)).await;
+    world.leader().await
+}
+
+#[test]
+fn leadership_follows_the_commands_but_not_their_turns() {
+    with_followers(async |world, [first, second]| {
+        for node in [first, second].into_iter().cycle().take(6) {
+            assert_eq!(work_on(world, node).await, Some(first));
+        }
+    });
+}
+
+#[test]
+fn a_node_whose_disk_was_slow_does_not_attract_leadership() {
+    with_followers(async |world, [slow, _]| {
+        assert_eq!(work_on(world, slow).await, Some(slow));
+        let host = Arc::clone(&world.machines[&slow].0);
+        host.log.stall(true);
+        let member = host.up.lock().clone().expect("a node");
+        let commit =
+            world.machines[&slow].1.spawn(async move { member.submit(put_share("data")).await });
+        sleep(Duration::from_millis(1500)).await;
+        host.log.stall(false);
+        commit.await.expect("no panic").expect("an outcome");
+        sleep(Duration::from_secs(10)).await;
+        let successor = world.leader().await;
+        assert_ne!(successor, Some(slow));
+        assert_eq!(work_on(world, slow).await, successor);
+    });
+}
+
+#[test]
+fn a_node_that_misses_another_one_does_not_attract_leadership() {
+    with_followers(async |world, followers| {
+        let leader = world.leader().await;
+        let [one, other] = followers.map(|node| world.machines[&node].1.id());
+        NetSim::current().clog_link(one, other);
+        assert_eq!(work_on(world, followers[0]).await, leader);
     });
 }
 

@@ -29,6 +29,8 @@ pub struct MemberConfig {
     pub batch_linger: Duration,
     /// The longest that a leader holds back an append for which neither a commit nor a request waits.
     pub replication_delay: Duration,
+    /// If set, the node asks to lead once most commands come from it, and at least so many recent ones.
+    pub commands_to_lead: Option<u64>,
 }
 
 /// The timers of Raft, and of the leader's watch over the other nodes.
@@ -81,6 +83,7 @@ impl Default for SnapshotConfig {
 impl MemberConfig {
     pub const DEFAULT_BATCH_LINGER: Duration = Duration::from_millis(2);
     pub const DEFAULT_REPLICATION_DELAY: Duration = Duration::from_millis(5);
+    pub const DEFAULT_COMMANDS_TO_LEAD: u64 = 256;
 
     /// The address by which this node is a member: with its DNS name, if it has one.
     pub fn member_address(&self) -> String {

@@ -13,6 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::leader_placement;
 use super::leadership_transfer;
 use super::log_health::LogHealth;
 use super::network::acceptor::PeerServices;
@@ -59,6 +60,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long another node has to take over leadership.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a node that was told to give leadership up does not ask for it. Longer than a drain serves its clients by default.
+const ABSTENTION_AFTER_TRANSFER: Duration = Duration::from_secs(30);
 
 /// A node of the cluster.
 pub struct ClusterMember {
@@ -439,6 +442,8 @@ impl Cluster for ClusterMember {
     }
 
     async fn transfer_leadership(&self) {
+        let now = self.submitter.clock.boot();
+        self.replica.command_shares.abstain_until(now + ABSTENTION_AFTER_TRANSFER);
         let successors = leadership_successors(
             &self.roster.members(),
             &self.replica.state(),
@@ -536,6 +541,10 @@ impl PeerServices for MemberServices {
         let index = self.submitter.own_read_index().await.unwrap_or(0);
         pacer.expedite(|follower| follower == from);
         pb::ReadAt { index, ..pb::ReadAt::default() }
+    }
+
+    async fn yield_leadership(&self, to: NodeId) {
+        leader_placement::yield_leadership(&self.submitter, &self.member_changes.roster, to).await;
     }
 
     async fn accept_report(&self, report: Bytes) -> pb::ReadAt {

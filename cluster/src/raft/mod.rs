@@ -19,8 +19,10 @@
 //! - `member` is a node that has joined, and `startup` starts one from its data directory.
 
 pub(crate) mod change_reports;
+mod command_shares;
 pub mod config;
 mod incarnations;
+mod leader_placement;
 mod leadership_transfer;
 mod log_health;
 mod log_monitor;

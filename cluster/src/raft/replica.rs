@@ -22,8 +22,9 @@ use crate::delegation::machine::{
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
 use crate::raft::change_reports::{ChangeOutbox, ReportBuffer};
+use crate::raft::command_shares::{CommandCounts, CommandShares};
 use crate::raft::replication_pacing::ReplicationPacer;
-use crate::state::{ApplyResult, ClusterState};
+use crate::state::{ApplyResult, ClusterState, CommandEntry};
 
 /// What a node should do, in log order. Each effect is addressed to this node or to all.
 pub type EffectReceiver = mpsc::UnboundedReceiver<(EffectId, Effect)>;
@@ -36,9 +37,22 @@ pub struct AppliedBatch {
     pub changes: Vec<DirectoryChange>,
     /// An incarnation joined, left, or is suspected or fenced.
     pub incarnations_changed: bool,
+    pub client_commands: CommandCounts,
 }
 
 impl AppliedBatch {
+    /// Counts a command that was submitted for a client. `own` is this incarnation.
+    pub fn count_command(&mut self, entry: &CommandEntry, own: Option<NodeIncarnation>) {
+        if matches!(entry.command, Command::Tick | Command::Cluster(_)) {
+            return;
+        }
+        let SubmitId { node, incarnation, .. } = entry.submit;
+        match own == Some(NodeIncarnation { node, number: incarnation }) {
+            true => self.client_commands.own += 1,
+            false => self.client_commands.others += 1,
+        }
+    }
+
     /// Whether `node` waits for this batch, or has to act on it.
     fn concerns(&self, node: NodeId) -> bool {
         let is_addressed = |effect: &Effect| match effect {
@@ -85,6 +99,7 @@ pub struct LocalReplica {
     /// Paces the appends to followers while this node leads.
     pub pacer: Arc<ReplicationPacer>,
     pub routes: Arc<RouteCounters>,
+    pub command_shares: CommandShares,
 }
 
 #[derive(Default)]
@@ -133,6 +148,7 @@ impl LocalReplica {
             report_buffer: ReportBuffer::default(),
             pacer: Arc::default(),
             routes: Arc::default(),
+            command_shares: CommandShares::default(),
         };
         (Arc::new(replica), rx)
     }
@@ -351,6 +367,7 @@ impl LocalReplica {
     /// Publishes the results of a batch.
     pub fn publish(&self, state: Arc<ClusterState>, applied: u64, batch: AppliedBatch) {
         self.pacer.expedite(|follower| batch.concerns(follower));
+        self.command_shares.record(batch.client_commands);
         let mut delegated = self.delegated.lock();
         *self.published.write() = match delegated.as_mut() {
             Some(machine) => {
@@ -368,7 +385,7 @@ impl LocalReplica {
 
     /// Passes results on. `applied_index`: the last entry of a batch from the log.
     fn notify(&self, batch: AppliedBatch, applied: Option<u64>) {
-        let AppliedBatch { outcomes, effects, changes, incarnations_changed } = batch;
+        let AppliedBatch { outcomes, effects, changes, incarnations_changed, .. } = batch;
         self.changes.notify(&changes);
         self.state_changed.notify_waiters();
         let mut index_waiters = Vec::new();
@@ -471,7 +488,6 @@ mod tests {
 
     use super::*;
     use crate::command::{ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity};
-    use crate::state::CommandEntry;
 
     fn timers() -> ClusterTimers {
         ClusterTimers {

@@ -156,6 +156,7 @@ pub fn config(node: NodeId, address: &str, boot: u64) -> MemberConfig {
         },
         batch_linger: MemberConfig::DEFAULT_BATCH_LINGER,
         replication_delay: MemberConfig::DEFAULT_REPLICATION_DELAY,
+        commands_to_lead: Some(MemberConfig::DEFAULT_COMMANDS_TO_LEAD),
         delegation: None,
     }
 }

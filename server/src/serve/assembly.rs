@@ -212,6 +212,7 @@ fn cluster_config(
         snapshots,
         batch_linger: raft::MemberConfig::DEFAULT_BATCH_LINGER,
         replication_delay: raft::MemberConfig::DEFAULT_REPLICATION_DELAY,
+        commands_to_lead: Some(raft::MemberConfig::DEFAULT_COMMANDS_TO_LEAD),
         delegation: config.delegation.then_some(DELEGATION),
     }
 }

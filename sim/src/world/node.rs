@@ -265,6 +265,8 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
             Some(_) if !world.plan.moving => Duration::ZERO,
             Some(_) | None => MemberConfig::DEFAULT_REPLICATION_DELAY,
         },
+        // A run has few commands. Planted bugs have their seeds from runs whose leader stays.
+        commands_to_lead: world.plan.planted.is_none().then_some(16),
         delegation: world.plan.delegation_policy(),
     }
 }

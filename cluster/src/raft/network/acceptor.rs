@@ -62,6 +62,8 @@ pub trait PeerServices: Send + Sync {
     fn record_process(&self, node: u64, process: PeerProcess);
     /// Records that a node is to be fenced although it renews its lease.
     fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester);
+    /// Hands leadership over to the node `to`, if this node leads and nothing speaks against it.
+    async fn yield_leadership(&self, to: NodeId);
     /// Takes the next step of a change of the members, if this node leads.
     async fn change_members(&self, change: MemberChange) -> pb::MembersChanged;
     /// Forwards a request to a node that the requesting node cannot reach.
@@ -396,6 +398,10 @@ impl RequestHandler {
                 };
                 let incarnation = stuck.life.ok_or(RequestError::MissingIncarnation)?;
                 services.request_fence(decode_incarnation(incarnation), requester);
+                FrameBody::Done(pb::Done {})
+            }
+            FrameBody::LeadershipRequest(_) => {
+                services.yield_leadership(NodeId(self.peer)).await;
                 FrameBody::Done(pb::Done {})
             }
             FrameBody::ChangeMembers(change) => {

@@ -39,6 +39,7 @@ pub fn decode(bytes: &[u8]) {
         | FrameBody::Welcome(_)
         | FrameBody::Failed(_)
         | FrameBody::Done(_)
+        | FrameBody::LeadershipRequest(_)
         | FrameBody::Submitted(_)
         | FrameBody::ReadIndex(_)
         | FrameBody::ReadAt(_)

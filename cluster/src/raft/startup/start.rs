@@ -23,6 +23,7 @@ use crate::delegation::maintenance::{run_maintenance, submit_requests};
 use crate::handle::NodeLease;
 use crate::peer_address::AddressSyntaxError;
 use crate::raft::config::MemberConfig;
+use crate::raft::leader_placement::attract_leadership;
 use crate::raft::leadership_transfer::resign_for_predecessor;
 use crate::raft::log_health::LogHealth;
 use crate::raft::log_monitor::LogMonitor;
@@ -541,6 +542,14 @@ impl MemberStartup {
             clock: self.ports.clock.clone(),
         };
         self.tasks.spawn(renewer.run());
+        if let Some(commands_min) = self.config.commands_to_lead {
+            let log_health = services.log_health.clone();
+            self.tasks.spawn(attract_leadership(
+                services.submitter.clone(),
+                log_health,
+                commands_min,
+            ));
+        }
         if let Some(policy) = self.config.delegation {
             replica.enable_delegation(incarnation, policy);
             self.tasks.spawn(submit_requests(services.submitter.clone()));

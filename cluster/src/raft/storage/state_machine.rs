@@ -168,8 +168,9 @@ impl StateMachine {
                     invalid_data(format!("log entry {index} cannot be read: {error}{UPGRADE_HINT}"))
                 })?;
                 self.replica.report_buffer.record_applied(term, &reports);
+                let own = self.replica.incarnation();
+                batch.count_command(&entry, own);
                 for report in reports {
-                    let own = self.replica.incarnation();
                     batch.changes.extend(self.report_reader.read(report, &self.state, own));
                 }
                 let submit = entry.submit;

@@ -118,7 +118,7 @@ impl CommandSubmitter {
             }
             let attempt = async {
                 let had_leader = self.current_leader().is_some();
-                match self.propose(&bytes, deadline).await {
+                match self.propose(&entry, &bytes, deadline).await {
                     ProposalResult::Committed(_) => {
                         pause = RETRY_PAUSE_MIN;
                         // The submit must be sent again only if a snapshot replaces its entry here.
@@ -155,12 +155,17 @@ impl CommandSubmitter {
         }
     }
 
-    async fn propose(&self, bytes: &Bytes, deadline: Instant) -> ProposalResult {
+    async fn propose(
+        &self,
+        entry: &CommandEntry,
+        bytes: &Bytes,
+        deadline: Instant,
+    ) -> ProposalResult {
         let reply = self
             .call_leader(
                 deadline,
-                async |bytes: Bytes| self.proposer.propose_encoded(&bytes).await,
-                bytes.clone(),
+                async |()| self.proposer.propose(entry.clone()).await,
+                (),
                 FrameBody::Submit(pb::Submit { entry: bytes.clone() }),
             )
             .await;
@@ -214,8 +219,13 @@ impl CommandSubmitter {
     /// Asks the leader for the appends that it holds back. A request for a read index has that effect. If it is lost, they
     /// come after the replication delay.
     pub fn request_catch_up(&self) {
+        self.notify_leader(FrameBody::ReadIndex(pb::ReadIndex::default()));
+    }
+
+    /// Sends a request to the leader, if that is another node, and ignores the reply.
+    pub fn notify_leader(&self, body: FrameBody) {
         if let Some(link) = self.current_leader().and_then(|id| self.links.get(id)) {
-            link.send_one_way(FrameBody::ReadIndex(pb::ReadIndex::default()));
+            link.send_one_way(body);
         }
     }
 
