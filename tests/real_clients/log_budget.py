@@ -116,6 +116,21 @@ def check_other_clients(cluster, source, colleague):
     kept.close()
 
 
+def check_streams_and_deep_paths(cluster, source):
+    """A download's mark, and files beneath 40 directories with long names, are decided like any other file."""
+    client = Smbclient(cluster.address(1), cluster.port, cluster.user, cluster.password, cluster.share)
+    deep = "/".join(f"a-directory-called-{level:02}" for level in range(40))
+    (volume_of(cluster) / deep).mkdir(parents=True)
+    scripts = {
+        "files with a stream": [f"put file0 new{item}; put file0 new{item}:Zone.Identifier" for item in range(ITEMS)],
+        "deep files": [f"cd {deep}", *(f"put file0 new{item}" for item in range(ITEMS))],
+    }
+    for title, commands in scripts.items():
+        check_step(cluster, f"alone, {title}", ALONE_MAX, partial(client.do, *commands, cwd=source))
+    assert len(list((volume_of(cluster) / deep).iterdir())) == ITEMS
+    assert "Zone.Identifier" in client.do(f"allinfo new{ITEMS - 1}")
+
+
 def main():
     with DevCluster() as cluster:
         source = cluster.dir / "source"
@@ -124,6 +139,7 @@ def main():
         holdfast(cluster, "share", "add", "plain", "--path", "plain", "--not-continuously-available")
         for share in (cluster.share, "plain"):
             check_smbclient(cluster, share, source, names, None, "alone")
+        check_streams_and_deep_paths(cluster, source)
         colleague = new_client(cluster, 2)
         for share in (cluster.share, "plain"):
             check_smbclient(cluster, share, source, names, colleague, "with a colleague")

@@ -183,7 +183,7 @@ pub struct OpenTerms {
     /// True if the user may read the file, whatever access the CREATE requests.
     pub may_read: bool,
     /// The file has several hard links, perhaps in directories that are delegated to other nodes. It is therefore
-    /// always decided in the log. Set only since version 8.
+    /// always decided in the log. So is the stream of a directory, which another node may hold. Set only since version 8.
     pub has_hard_links: bool,
     /// The CREATE is refused if a name on its path has changed since. Set only since version 22.
     pub looked_up_at: Option<NameVersion>,

@@ -98,6 +98,8 @@ pub async fn handle_request(
 
 async fn record_recalled_file(submitter: &Arc<CommandSubmitter>, file: FileKey) -> PeerReply {
     sometimes!("claimed_file_is_recalled_while_open");
+    let now = submitter.clock.boot();
+    submitter.replica.with_delegated(|machine| machine.record_contention(file, now));
     let submitter = Arc::clone(submitter);
     let task =
         task::spawn(

@@ -74,6 +74,7 @@ fn is_available(state: &ClusterState, share: ShareId) -> bool {
 
 /// True if `node` holds the directory, and a rename of any directory on this path would recall it.
 pub fn holds_path(state: &ClusterState, node: NodeIncarnation, location: &FileLocation) -> bool {
+    let location = &location.without_stream();
     let directory = location.parent_location();
     let holds_parent = state.delegations().any(|(dir, delegation)| {
         dir == location.parent
@@ -163,10 +164,16 @@ pub fn check_states(log: &ClusterState, views: &NodeViews) -> Result<()> {
         for (key, file) in view.files().skip(log.files().count()) {
             ensure!(log.file(key).is_none(), "{key} is in the log and on {node:?}");
             ensure!(log.streams_in_use(key).next().is_none(), "{key} is apart from its streams");
+            for open in file.opens().filter(|open| open.location.is_stream()) {
+                check_stream(log, view, &open.location)?;
+            }
             ensure!(holders.insert(key, node).is_none(), "{key} is on two nodes");
             check_file(log, view, *node, key, file)?;
         }
         for location in step_locations(view, log) {
+            if location.is_stream() {
+                check_stream(log, view, location)?;
+            }
             let path = &location.path;
             let holder = holder_at(log, location);
             ensure!(holder == Some(*node), "{node:?} changes {path} without holding its directory");
@@ -174,8 +181,10 @@ pub fn check_states(log: &ClusterState, views: &NodeViews) -> Result<()> {
         }
         for (_, intent) in view.intents().skip(log.intents().count()) {
             let own_key = intent.terms.lease.and_then(|lease| lease.parent_key);
-            let mut leases =
-                log.file(intent.location.parent).into_iter().flat_map(FileState::leases);
+            let mut leases = log
+                .file(intent.location.listing_directory())
+                .into_iter()
+                .flat_map(FileState::leases);
             let is_cached = leases.any(|(id, lease)| {
                 lease.state.contains(LeaseState::READ) && Some(id.key) != own_key.map(Into::into)
             });
@@ -190,6 +199,23 @@ pub fn check_states(log: &ClusterState, views: &NodeViews) -> Result<()> {
         let mut duties = view.duties().skip(log.duties().count());
         ensure!(!duties.any(|record| hides_file(&record.duty.kind)), "a replaced file could leak");
     }
+    Ok(())
+}
+
+/// Judges a stream that is in use outside the log.
+fn check_stream(log: &ClusterState, view: &ClusterState, location: &FileLocation) -> Result<()> {
+    let path = &location.path;
+    let base = location.parent;
+    ensure!(
+        log.file(base).is_none() && log.streams_in_use(base).next().is_none(),
+        "{path} is apart from its file"
+    );
+    let files = view.open_streams(base).into_iter().chain([base]).filter_map(|key| view.file(key));
+    let mut opens = files.flat_map(FileState::opens);
+    ensure!(
+        !opens.any(|open| open.access.contains(AccessMask::DELETE)) && !view.delete_pending(base),
+        "{path} may be deleted outside the log"
+    );
     Ok(())
 }
 

@@ -239,7 +239,8 @@ async fn check_immediate_records(
     let second_name = requests::new_name(&run.new_name(), false);
     client.perform(requests::set_info(file_id, FileInformationClass::LINK, &second_name)).await?;
     client.close(file_id).await?;
-    let stream = requests::create(&format!("{}:s", directory.unused_file()), requests::READ_WRITE);
+    let stream_name = format!("{}:s", directory.unused_file());
+    let stream = requests::create(&stream_name, requests::READ_WRITE | AccessMask::DELETE);
     let mut of_application = durable_open(run, &directory.unused_file(), FileWork::Read);
     of_application.contexts.app_instance_id =
         Some(AppInstanceId { app_instance_id: run.new_guid() });

@@ -57,7 +57,9 @@ impl LocatedDirectory {
 impl FileLocation {
     /// The last component as it is spelt on the storage.
     pub fn name(&self) -> &str {
-        self.path.rsplit('/').next().unwrap_or("")
+        // A command asks dozens of times, and `rsplit` is slow for short names.
+        let separator = self.path.bytes().rposition(|byte| byte == b'/');
+        &self.path[separator.map_or(0, |position| position + 1)..]
     }
 
     /// True for a named stream: `parent` is its file.
@@ -111,6 +113,17 @@ impl FileLocation {
     /// Approximate memory that an open needs for its location, in bytes.
     pub fn approximate_size(&self) -> usize {
         self.path.len() + limits::ANCESTOR_BYTES * self.ancestors.len()
+    }
+
+    /// True if entries about delegations have room for this location.
+    pub fn fits_delegation(&self) -> bool {
+        self.path.len() + limits::ENCODED_KEY_BYTES * self.ancestors.len()
+            <= limits::DELEGATED_LOCATION_BYTES
+    }
+
+    /// The location of the file itself, also if this is the location of one of its streams.
+    pub fn without_stream(&self) -> FileLocation {
+        if self.is_stream() { self.parent_location() } else { self.clone() }
     }
 
     /// The last component, case-folded. Together with `parent` it is the key of reservations.

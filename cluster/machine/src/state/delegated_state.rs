@@ -133,7 +133,7 @@ impl ClusterState {
             };
             let directory =
                 file.filter(|file| self.file(*file).is_some_and(FileState::is_directory));
-            for location in locations {
+            for location in locations.into_iter().map(FileLocation::without_stream) {
                 directories.extend(directory.map(|dir| (dir, location.clone())));
                 if directory != Some(top) {
                     directories.insert(location.parent, location.parent_location());
@@ -157,6 +157,14 @@ impl ClusterState {
         let mut items = self.subtree_items(file);
         items.by_ref().take(SCANNED_ITEMS_MAX).any(|item| self.has_location(item, depends))
             || items.next().is_some()
+    }
+
+    /// The opens and storage steps of the streams of a file, in a delegated state. That has no stream of a directory, so the search
+    /// ends at the first name beneath one.
+    pub fn delegated_streams(&self, file: FileKey) -> impl Iterator<Item = SubtreeItem> {
+        let is_own_stream =
+            move |location: &FileLocation| location.parent == file && location.is_stream();
+        self.subtree_items(file).take_while(move |item| self.has_location(*item, is_own_stream))
     }
 
     fn items_directly_in(&self, dir: FileKey) -> impl Iterator<Item = SubtreeItem> {

@@ -27,7 +27,7 @@ pub(crate) struct WriteSet {
 /// The tentative result of [`ClusterState::try_apply_delegated`]. The caller keeps or drops it.
 pub struct DelegatedStep {
     /// The node's delegated state after the command.
-    pub state: ClusterState,
+    pub state: Arc<ClusterState>,
     /// The outcome of the command, and its effects.
     pub result: ApplyResult,
     /// Every file whose state the command has changed.
@@ -53,9 +53,11 @@ impl ClusterState {
     ) -> DelegatedStep {
         // Queries look at a state and at its overlay. Here the roles are reversed: the replicated state is the overlay,
         // so that the command reads both and writes only the copy.
-        let mut state = ClusterState { overlay: Some(Arc::clone(replicated)), ..self.clone() };
+        let mut copy = Arc::new(self.clone());
+        let state = Arc::make_mut(&mut copy);
+        state.overlay = Some(Arc::clone(replicated));
         let (result, write_set) =
-            StateTransition::new(&mut state, index, entry.submit).run_delegated(&entry.command);
+            StateTransition::new(state, index, entry.submit).run_delegated(&entry.command);
         state.overlay = None;
         let WriteSet { written_files, stale_listings, changes_listing } = write_set;
         let concerns_directory = changes_listing
@@ -81,7 +83,7 @@ impl ClusterState {
         let begins_storage_step = state.counters.intent != self.counters.intent
             || state.counters.duty != self.counters.duty;
         DelegatedStep {
-            state,
+            state: copy,
             result,
             written_files,
             stale_listings,
@@ -117,13 +119,12 @@ impl FileState {
 
 impl Open {
     /// True if the open must survive its node, has a deadline or a listing position, belongs to an application
-    /// instance, watches a tree, or is an open of a stream.
+    /// instance, or watches a tree.
     fn must_be_in_log(&self) -> bool {
         self.durability.survives_node()
             || self.is_disconnected()
             || self.app_instance.is_some()
             || self.search.is_some()
             || self.watches_tree
-            || self.location.is_stream()
     }
 }

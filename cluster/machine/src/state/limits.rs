@@ -46,8 +46,10 @@ pub const DELEGATED_IDS: u64 = 1 << 18;
 pub const DELEGATED_FILE_OPENS: usize = 32;
 /// Byte-range locks of a file in the delegated state.
 pub const DELEGATED_FILE_LOCKS: usize = 1_024;
-/// Bytes of the location of a file in the delegated state.
-pub const DELEGATED_LOCATION_BYTES: usize = 2_048;
+/// Bytes of the location of a file in the delegated state, as an entry encodes it.
+pub const DELEGATED_LOCATION_BYTES: usize = 2_560;
+/// The most bytes that the key of a directory takes in an encoded location.
+pub const ENCODED_KEY_BYTES: usize = 32;
 /// Opens, storage steps and waiting requests that are checked before a directory is delegated. A directory with more is
 /// not delegated.
 pub const DELEGATION_SCAN_ITEMS: usize = 4_096;

@@ -16,12 +16,16 @@ use super::{CommandFootprint, DelegatedMachine, OPENS_MAX};
 use crate::command::{Command, FileLocation, NodeIncarnation};
 use crate::peer::{PeerReply, PeerRequest};
 use crate::sometimes;
-use crate::state::{NameKey, NodeStatus, limits};
+use crate::state::{NameKey, NodeStatus};
 
 /// After this many attempts a node returns its shared delegations, so that all nodes can forget its claims.
 const ATTEMPTS_MAX: usize = 32_768;
 /// A node with more unsettled files takes no part in claims any more.
 const UNSETTLED_FILES_MAX: usize = 65_536;
+/// How long a file is not claimed after another node has needed it while it was open here.
+const CONTENTION_PAUSE: Duration = Duration::from_secs(2);
+/// Further contended files are not remembered.
+const CONTENDED_FILES_MAX: usize = 1_024;
 
 #[derive(Default)]
 pub(super) struct ClaimTable {
@@ -33,6 +37,8 @@ pub(super) struct ClaimTable {
     foreign: BTreeMap<FileKey, Vec<ClaimScope>>,
     /// Files about which a command with an unknown outcome may reach the log at any time.
     unsettled_files: BTreeSet<FileKey>,
+    /// Until when each contended file is not claimed, on the boot clock.
+    contended_until: BTreeMap<FileKey, Duration>,
     /// Attempts since the shared delegations were last returned together.
     attempts: usize,
 }
@@ -92,6 +98,7 @@ impl DelegatedMachine {
             && !terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
             && self.claims.held.get(file) != Some(&scope)
             && self.is_free_to_claim(*file)
+            && self.claims.contended_until.get(file).is_none_or(|until| *until <= now)
             && self.replicated.reservation(&NameKey::of(location)).is_none();
         if !is_useful
             || self.claims.attempts >= ATTEMPTS_MAX
@@ -155,6 +162,16 @@ impl DelegatedMachine {
         self.claims.held.remove(&file);
         self.claims.requested.entry(file).and_modify(|status| *status = AttemptStatus::Recalled);
         self.delegated.file(file).is_some()
+    }
+
+    /// Records that a claim was recalled while its file was open. The other node has waited for that round trip and for a commit,
+    /// which it is spared if the next opens go to the log at once.
+    pub fn record_contention(&mut self, file: FileKey, now: Duration) {
+        let contended = &mut self.claims.contended_until;
+        contended.retain(|_, until| now < *until);
+        if contended.len() < CONTENDED_FILES_MAX {
+            contended.insert(file, now + CONTENTION_PAUSE);
+        }
     }
 
     /// A claim that has to be recalled before a pinned command is submitted.
@@ -245,7 +262,7 @@ impl DelegatedMachine {
         let dir = location.parent;
         let delegation = self.replicated.shared_delegation(dir, self.incarnation)?;
         let is_covered = !location.is_stream()
-            && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
+            && location.fits_delegation()
             // Only the rename of a directory above the delegation's own path recalls it.
             && delegation.has_same_ancestors(location)
             && !self.is_returning(dir);

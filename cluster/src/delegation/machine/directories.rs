@@ -10,7 +10,7 @@ use holdfast_proto::types::FileKey;
 use super::footprint::{CommandFootprint, FootprintName, NameSource};
 use super::{DelegatedMachine, TreePolicy};
 use crate::command::{Command, FileLocation};
-use crate::state::{Delegation, DelegationScope, is_beneath, limits};
+use crate::state::{Delegation, DelegationScope, is_beneath};
 
 /// A delegation that no client of this node has used for this long is returned.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(2);
@@ -117,21 +117,24 @@ impl DelegatedMachine {
         (!self.directory_usage.is_returning(dir)).then_some(delegation)
     }
 
-    /// The active delegation that covers the name at `location`. None for streams, for locations that are too large to be
-    /// recorded, for those that were reached by another path than the delegation's, and in a directory that has yet to join its tree.
+    /// The active delegation that covers the name at `location`. A stream has that of its file. None for locations that are too large to
+    /// be recorded, for those that were reached by another path than the delegation's, and in a directory that has yet to join its tree.
     pub(super) fn delegation_of_name(
         &self,
         location: &FileLocation,
     ) -> Option<(FileKey, &Delegation)> {
+        if !location.fits_delegation() {
+            return None;
+        }
+        if location.is_stream() {
+            return self.delegation_of_name(&location.parent_location());
+        }
         let (top, _) = self.replicated.delegation_at(location)?;
         let delegation = self.active_delegation(top)?;
         let is_parent_known = location.parent == top
             || delegation.is_whole_volume()
             || self.replicated.tree_of_member(location.parent) == Some(top);
-        let is_covered = !location.is_stream()
-            && is_parent_known
-            && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
-            && delegation.covers_name(top, location);
+        let is_covered = is_parent_known && delegation.covers_name(top, location);
         is_covered.then_some((top, delegation))
     }
 
@@ -150,7 +153,7 @@ impl DelegatedMachine {
                 .delegation_of_name(location)
                 .filter(|(_, it)| it.scope == DelegationScope::Tree);
         }
-        let fits = location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES;
+        let fits = location.fits_delegation();
         Some((dir, self.active_delegation(dir).filter(|it| fits && it.location == *location)?))
     }
 

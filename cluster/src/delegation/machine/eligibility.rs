@@ -3,7 +3,7 @@
 //! These rules cover the guarantees that need the log, but that the resulting state does not show.
 //! [`crate::state::DelegatedStep::needs_log`] covers the others.
 
-use holdfast_proto::types::{CreateOptions, FileKey, OpenId, ShareId};
+use holdfast_proto::types::{AccessMask, CreateOptions, FileKey, OpenId, ShareId};
 
 use super::footprint::{CommandFootprint, FootprintResource};
 use super::log_reason::LogReason::{self, *};
@@ -20,6 +20,7 @@ impl DelegatedMachine {
         command: &Command,
         footprint: &CommandFootprint,
     ) -> Eligibility {
+        require!(!self.may_delete_streams(command, footprint), SharedState);
         match command {
             Command::OpenFile { terms, file, directory: true, .. } => {
                 self.check_directory_open(terms, *file)?
@@ -62,6 +63,35 @@ impl DelegatedMachine {
             }
         }
         Ok(())
+    }
+
+    /// Whether a deletion or a rename could meet a stream that is in use here. They wait for each other, and a promised deletion
+    /// describes no stream.
+    fn may_delete_streams(&self, command: &Command, footprint: &CommandFootprint) -> bool {
+        let has_streams = || footprint.files().any(|file| self.has_streams_here(file));
+        match command {
+            Command::OpenFile { terms, location, .. }
+            | Command::BeginCreate { terms, location, .. } => {
+                let may_delete =
+                    terms.access.contains(AccessMask::DELETE) || deletes_on_close(terms);
+                match location.is_stream() {
+                    true => may_delete || self.is_open_for_deletion(location.parent),
+                    false => may_delete && has_streams(),
+                }
+            }
+            Command::BeginRename { to, .. } => to.is_stream() || has_streams(),
+            Command::SetDeletePending { .. } => {
+                has_streams() || footprint.names.iter().any(|name| name.location.is_stream())
+            }
+            _ => false,
+        }
+    }
+
+    fn is_open_for_deletion(&self, file: FileKey) -> bool {
+        self.delegated.file(file).is_some_and(|file| {
+            file.delete_pending()
+                || file.opens().any(|open| open.access.contains(AccessMask::DELETE))
+        })
     }
 
     fn check_directory_open(&self, terms: &OpenTerms, dir: FileKey) -> Eligibility {

@@ -9,7 +9,8 @@
 //! - Nothing is decided here about a resource that the log has, or that a command of this node has pinned.
 //! - Nothing is decided here about a file once its state was read to be recorded.
 //! - Nothing here waits or has a deadline, and no lease here is being broken.
-//! - Streams, and resilient and persistent opens, are never here.
+//! - Resilient and persistent opens are never here.
+//! - A file and its streams are decided in one place. While a stream is here, neither it nor its file is open for deletion.
 //! - A directory is here only while the log has no open, storage step or command that concerns a name in it.
 //!
 //! The command that ends a storage step cannot be discarded. If it leaves a state that only the log may have, the file
@@ -35,8 +36,8 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 
 use crate::change::DirectoryChange;
-use crate::command::{NodeIncarnation, RecordedFile};
-use crate::state::{ClusterState, NameHolder, limits};
+use crate::command::{FileLocation, NodeIncarnation, RecordedFile};
+use crate::state::{ClusterState, NameHolder, SubtreeItem, limits};
 use claims::ClaimTable;
 pub use claims::{ClaimAttempt, ClaimResult};
 use directories::DirectoryUsage;
@@ -267,10 +268,10 @@ impl DelegatedMachine {
         self.ids_end.saturating_sub(self.delegated.last_allocated_id() + 1)
     }
 
-    /// Begins to record `files`, and the open directories above them. None while one of these has a storage step or is being
+    /// Begins to record `files`, and what cannot stay here without them. None while one of these has a storage step or is being
     /// recorded: a state must enter the log only once.
     pub fn try_begin_recording(&mut self, files: &BTreeSet<FileKey>) -> Option<Recording> {
-        let keys = self.with_open_directories(files);
+        let keys = self.with_related_files(files);
         let has_storage_step = keys.iter().any(|file| self.has_storage_step_on(*file));
         if has_storage_step || keys.iter().any(|file| self.is_frozen(*file)) {
             return None;
@@ -282,16 +283,31 @@ impl DelegatedMachine {
         Some(Recording { keys, files })
     }
 
-    /// `files`, and the directories in the delegated state that contain one of them, and so on upwards.
-    fn with_open_directories(&self, files: &BTreeSet<FileKey>) -> BTreeSet<FileKey> {
+    /// `files` with their open streams, the files of those that are streams, and the directories in the delegated state that contain
+    /// one of them, and so on upwards.
+    fn with_related_files(&self, files: &BTreeSet<FileKey>) -> BTreeSet<FileKey> {
         let mut all = files.clone();
         let mut unvisited = Vec::from_iter(files.iter().copied());
         while let Some(file) = unvisited.pop() {
             let directories =
                 self.directories_of(file).filter(|dir| self.is_delegated_directory(*dir));
-            unvisited.extend(directories.filter(|dir| all.insert(*dir)));
+            // A stream's file counts even if it is not open, so that nobody opens it here during the recording.
+            let base_files = self
+                .locations_of(file)
+                .filter_map(|location| location.is_stream().then_some(location.parent));
+            let streams = self.delegated.delegated_streams(file).filter_map(|item| match item {
+                SubtreeItem::Open(open) => self.delegated.file_of_open(open),
+                SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
+            });
+            let related = directories.chain(base_files).chain(streams);
+            unvisited.extend(related.filter(|other| all.insert(*other)));
         }
         all
+    }
+
+    /// True if a stream of `file` is open here, or is being created or overwritten.
+    fn has_streams_here(&self, file: FileKey) -> bool {
+        self.delegated.delegated_streams(file).next().is_some()
     }
 
     /// True if `dir` is in the delegated state, so that the log must get it before anything in it.
@@ -299,13 +315,14 @@ impl DelegatedMachine {
         self.delegated.file(dir).is_some()
     }
 
-    /// The directories through which a delegated file is open.
+    /// The directories through which a delegated file or stream is open.
     fn directories_of(&self, file: FileKey) -> impl Iterator<Item = FileKey> {
-        self.delegated
-            .file(file)
-            .into_iter()
-            .flat_map(|file| file.opens())
-            .map(|open| open.location.parent)
+        self.locations_of(file).map(FileLocation::listing_directory)
+    }
+
+    fn locations_of(&self, file: FileKey) -> impl Iterator<Item = &FileLocation> {
+        let opens = self.delegated.file(file).into_iter().flat_map(|file| file.opens());
+        opens.map(|open| &open.location)
     }
 
     /// True while an entry about the delegated state of the file is on its way.
@@ -313,9 +330,13 @@ impl DelegatedMachine {
         self.recording.contains(&file) || self.promising.contains(&file)
     }
 
-    /// True while a storage step changes the file.
+    /// True while a storage step changes the file, or one of its streams.
     fn has_storage_step_on(&self, file: FileKey) -> bool {
         self.delegated.file(file).is_some_and(|it| it.duty().is_some() || it.is_being_overwritten())
+            || self
+                .delegated
+                .delegated_streams(file)
+                .any(|item| !matches!(item, SubtreeItem::Open(_)))
     }
 
     /// Ends the recording of `files`. [`Self::update_replicated`] has removed most of them already, but not those whose

@@ -223,9 +223,7 @@ impl DelegatedMachine {
         let located = subdirectories
             .iter()
             .map(|(dir, name)| LocatedDirectory { dir: *dir, location: listed.child(name) });
-        let fits = |it: &LocatedDirectory| {
-            it.location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
-        };
+        let fits = |it: &LocatedDirectory| it.location.fits_delegation();
         let next =
             self.requests.listings.record(listed.dir, &Vec::from_iter(located.filter(fits)), now);
         self.request_directories(next, now);
@@ -233,7 +231,7 @@ impl DelegatedMachine {
 
     fn may_request_directory(&self, directory: &LocatedDirectory, now: Duration) -> bool {
         let LocatedDirectory { dir, location } = directory;
-        location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
+        location.fits_delegation()
             && self.replicated.delegation(*dir).is_none()
             && !self.requests.is_pending(*dir)
             && !self.directory_usage.is_returning(*dir)
@@ -245,7 +243,7 @@ impl DelegatedMachine {
     /// True if the directory can join a new tree that this node holds.
     fn may_request_membership(&self, directory: &LocatedDirectory, now: Duration) -> bool {
         let LocatedDirectory { dir, location } = directory;
-        location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
+        location.fits_delegation()
             && !self.directory_usage.is_backing_off(*dir, DelegationScope::Directory, now)
             && self
                 .replicated

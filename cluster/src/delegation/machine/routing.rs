@@ -1,7 +1,6 @@
 //! Decides a command on this node if that needs nothing from the log, and otherwise prepares it for the log.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_proto::types::{FileKey, OpenId};
@@ -100,7 +99,9 @@ impl DelegatedMachine {
         awaits_recording: bool,
         reason: LogReason,
     ) -> CommandRoute {
-        let files = footprint.files().filter(|file| self.delegated.file(*file).is_some());
+        let files = footprint
+            .files()
+            .filter(|file| self.delegated.file(*file).is_some() || self.has_streams_here(*file));
         let directories = footprint.parents().filter(|dir| self.is_delegated_directory(*dir));
         let delegated_files: BTreeSet<_> = files.chain(directories).collect();
         let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it))
@@ -231,7 +232,7 @@ impl DelegatedMachine {
         now: Duration,
     ) -> (CommandRoute, Option<ApplyResult>) {
         let DelegatedStep { state, result, written_files, stale_listings, .. } = step;
-        self.delegated = Arc::new(state);
+        self.delegated = state;
         sometimes!("command_is_decided_alone");
         for file in &written_files {
             self.schedule_recording(*file, now);
@@ -322,7 +323,10 @@ impl DelegatedMachine {
             let is_unshared =
                 !file.is_directory() && file.open_count() == 1 && file.duty().is_none();
             let record = self.replicated.open(open)?;
-            (is_unshared && self.is_delegated_here(&record.location)).then_some(record)
+            // The file of a stream may have such opens, too.
+            let is_covered =
+                !record.location.is_stream() && self.is_delegated_here(&record.location);
+            (is_unshared && is_covered).then_some(record)
         };
         let Some(record) = self.delegated.open(open).or_else(in_log) else { return false };
         sometimes!("delegation_covers_an_open_in_the_log", self.delegated.open(open).is_none());
@@ -349,6 +353,6 @@ impl DelegatedMachine {
         let is_unobservable = is_holder && !is_open && !is_being_opened && !is_watched;
         // An open by another name would report the old number of links.
         let is_closed = self.replicated.file(*file).is_some_and(|file| file.open_count() == 0);
-        !*directory && is_closed && is_unobservable
+        !*directory && !location.is_stream() && is_closed && is_unobservable
     }
 }

@@ -3,6 +3,7 @@
 
 mod claims;
 mod directories;
+mod streams;
 mod watched_changes;
 
 use holdfast_proto::types::*;
@@ -476,7 +477,11 @@ fn the_largest_file_that_is_decided_alone_fits_into_one_entry() {
     let mut machine = machine(false);
     let terms = plain_terms(&machine, AccessMask::READ_DATA | AccessMask::DELETE);
     let long = |letter: &str| {
-        in_dir(&letter.repeat(limits::DELEGATED_LOCATION_BYTES - in_dir("").approximate_size()))
+        let lengths = (0..limits::DELEGATED_LOCATION_BYTES).rev();
+        lengths
+            .map(|length| in_dir(&letter.repeat(length)))
+            .find(FileLocation::fits_delegation)
+            .unwrap()
     };
     // With one lease key, the rename and the locks break nothing.
     let open = || {

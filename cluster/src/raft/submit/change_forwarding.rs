@@ -16,7 +16,7 @@ use crate::command::{Command, IntentId, NodeIncarnation};
 use crate::handle::SubmitError;
 use crate::raft::change_reports::ReportBuffer;
 use crate::raft::network::{FrameBody, MAX_APPEND_ENTRIES, MAX_COMMAND_BYTES, MAX_PACKET_BYTES};
-use crate::state::{CommandEntry, limits};
+use crate::state::CommandEntry;
 use crate::{encoding, sometimes, task};
 
 /// How long the leader's reply is awaited before a report is sent again.
@@ -66,8 +66,7 @@ impl CommandSubmitter {
             return Ok(true);
         };
         let location = intent.location.clone();
-        let fits = location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES;
-        if !fits {
+        if !location.fits_delegation() {
             return Ok(false);
         }
         drop(state);

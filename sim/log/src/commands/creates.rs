@@ -83,7 +83,10 @@ impl CommandSource<'_> {
         terms.owner = samples::sid(self.vary(0, 10, &[1]));
         terms.continuously_available = share.settings.continuously_available;
         terms.channel_sequence = self.random.u16(..);
-        terms.has_hard_links = file.is_some_and(|file| self.tree.link_count(file) > 1)
+        let is_stream = location.is_stream();
+        let linked = if is_stream { Some(location.parent) } else { file };
+        terms.has_hard_links = (linked.is_some_and(|file| self.tree.link_count(file) > 1)
+            || is_stream && self.tree.is_directory(location.parent))
             && self.may_use(since::DELEGATION);
         terms.looked_up_at = self.name_version();
         terms.is_apple_client = self.percent(15) && self.may_use(since::APPLE_OPENS);

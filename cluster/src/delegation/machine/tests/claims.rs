@@ -87,3 +87,11 @@ fn a_peer_that_does_not_reply_pauses_claims() {
     assert!(begin_claim(&mut machine).is_none());
     assert!(machine.begin_claim(&durable_open(&machine, false), NOW + millis(2000)).is_some());
 }
+
+#[test]
+fn a_contended_file_is_not_claimed_for_a_while() {
+    let mut machine = sharing_machine();
+    machine.record_contention(FILE, NOW);
+    assert!(begin_claim(&mut machine).is_none());
+    assert!(machine.begin_claim(&durable_open(&machine, false), NOW + millis(2000)).is_some());
+}

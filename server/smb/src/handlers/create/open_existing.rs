@@ -57,7 +57,7 @@ impl ExistingFile {
         let mut terms = terms_for(ctx, plan, is_directory);
         // The log may still have a recycled file by its old name, as if that were another link.
         let is_recycled = recycle_bin::contains(&self.location.path);
-        terms.has_hard_links = self.has_several_links() || is_recycled;
+        terms.has_hard_links |= self.has_several_links() || is_recycled;
         if let Some(lease) = terms.lease.as_mut().filter(|_| is_recycled && is_directory) {
             // Files enter and expire without a break.
             lease.state = LeaseState::NONE;

@@ -7,7 +7,7 @@ use holdfast_node::session::security_descriptor;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateDisposition, CreateOptions, ShareAccess};
 use holdfast_vfs::unix_rights::share_root_descriptor;
-use holdfast_vfs::{DirRef, FileStat, OpenAccess, PathSecurity, ResolvedPath, VfsError};
+use holdfast_vfs::{DirRef, FileKind, FileStat, OpenAccess, PathSecurity, ResolvedPath, VfsError};
 
 use super::create_or_overwrite;
 use super::open_path::{
@@ -48,6 +48,9 @@ pub(super) async fn attempt(
         Err(VfsError::Replaced { .. }) => return Ok(CreateAttempt::RetryLookup),
         leaf => leaf?,
     };
+    let has_hard_links = base.stat.links > 1 || base.stat.kind == FileKind::Directory;
+    let plan =
+        &OpenPlan { terms: OpenTerms { has_hard_links, ..plan.terms.clone() }, ..plan.clone() };
     let parent = base.file;
     let name = name.to_owned();
     let security = base.security;
