@@ -41,6 +41,7 @@ pub fn administer(source: &mut CommandSource<'_>) -> Option<Command> {
             let [name, new_name] = [(); 2].map(|()| source.random.u8(2..4).to_string());
             return Some(ClusterCommand::RenameShare { name, new_name }.into());
         }
+        1 if source.may_use(since::GUARDED_SHARES) => return guarded_change(source),
         0..6 => ClusterCommand::PutShare { settings: share_settings(source)?, replace: true },
         6 => ClusterCommand::ImportShare {
             settings: share_settings(source)?,
@@ -77,6 +78,18 @@ pub fn administer(source: &mut CommandSource<'_>) -> Option<Command> {
         commands: vec![command],
         next_rid: source.view.next_rid(),
     }))
+}
+
+/// A change of the console, whose author may have read other settings than the share has now.
+fn guarded_change(source: &mut CommandSource<'_>) -> Option<Command> {
+    let changed = share_settings(source)?;
+    let current = source.view.share_by_name(&changed.name).map(|share| share.settings.clone());
+    let settings = match current.filter(|_| source.percent(70)) {
+        Some(current) => current,
+        None => share_settings(source)?,
+    };
+    let command = Box::new(ClusterCommand::PutShare { settings: changed, replace: true });
+    Some(ClusterCommand::IfShareUnchanged { settings, entries: Vec::new(), command }.into())
 }
 
 fn change_cluster(source: &mut CommandSource<'_>) -> Command {

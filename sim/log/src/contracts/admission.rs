@@ -109,6 +109,7 @@ fn may_precede_join(command: &Command) -> bool {
                     | ImportShare { .. }
                     | RemoveShare { .. }
                     | RenameShare { .. }
+                    | IfShareUnchanged { .. }
                     | PutUser { .. }
                     | SetDomain { .. }
                     | SetSnapshotSchedule { .. }

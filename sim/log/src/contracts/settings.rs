@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_cluster::outcome::CommandRefusal::{
-    Exists, InUse, InvalidParameter, NotFound, OldVersion,
+    ChangedMeanwhile, Exists, InUse, InvalidParameter, NotFound, OldVersion,
 };
 use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_cluster::version;
@@ -54,15 +54,26 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
             };
             obstacles.add_if(pair[0] == pair[1] || !both_have_it || !is_reference, NotFound);
         }
-        // The rules of a whole cluster have a model of these.
+        ClusterCommand::IfShareUnchanged { settings, .. } => {
+            let share = state.share_by_name(&settings.name);
+            obstacles.add_if(share.is_none(), NotFound);
+            obstacles
+                .add_if(share.is_some_and(|share| share.settings != *settings), ChangedMeanwhile);
+            allow_refusals_of_settings(obstacles);
+        }
         ClusterCommand::PutShare { .. }
         | ClusterCommand::ImportShare { .. }
         | ClusterCommand::PutUser { .. }
         | ClusterCommand::SetDomain { .. }
-        | ClusterCommand::ChangeSettings { .. } => [Exists, InUse, InvalidParameter, NotFound]
-            .into_iter()
-            .for_each(|refusal| obstacles.allow_if(true, refusal)),
+        | ClusterCommand::ChangeSettings { .. } => allow_refusals_of_settings(obstacles),
         _ => {}
+    }
+}
+
+/// The rules of a whole cluster have a model of these.
+fn allow_refusals_of_settings(obstacles: &mut Obstacles) {
+    for refusal in [Exists, InUse, InvalidParameter, NotFound] {
+        obstacles.allow_if(true, refusal);
     }
 }
 
