@@ -22,7 +22,7 @@ use holdfast_proto::msg::Response;
 use holdfast_proto::msg::oplock_break::{
     LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakResponse,
 };
-use holdfast_proto::types::{ClientGuid, FileId, LeaseKey, SessionId};
+use holdfast_proto::types::{ClientGuid, FileId, LeaseKey, LeaseState, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tracing::debug;
@@ -37,6 +37,8 @@ use crate::session::{LocalOpen, Session, awaits_reclaim};
 /// If a connection is still open this long after a write, the data has arrived: TCP would have
 /// closed the connection otherwise.
 const DELIVERY_TIMEOUT: Duration = limits::TCP_USER_TIMEOUT.saturating_add(Duration::from_secs(10));
+/// The time in which an idle client acknowledges a break, and that is committed.
+const PROMPT_ACKNOWLEDGEMENT: Duration = Duration::from_millis(5);
 /// Maximum number of notifications whose arrival is watched at the same time.
 const MONITORED_DELIVERIES_MAX: usize = 16_384;
 
@@ -173,10 +175,26 @@ impl BreakSender {
             if notification.ack_required {
                 node.metrics.break_sent(notification.client_guid, notification.key);
             }
-            record_sent(node, notification, instance).await;
+            if !self.is_acknowledged_promptly(node, notification, instance).await {
+                record_sent(node, notification, instance).await;
+            }
         }
         self.unrecorded.lock().remove(&lease_of(notification));
         connection
+    }
+
+    /// An open that breaks write caching waits for the acknowledgement, whose entry would queue behind the record of the sending.
+    /// That record only starts a timer of many seconds, so it can wait a moment, and is then mostly needless.
+    async fn is_acknowledged_promptly(
+        &self,
+        node: &Node,
+        notification: &BreakNotification,
+        instance: LeaseInstance,
+    ) -> bool {
+        let acknowledged =
+            self.wait_until(node, || !is_unacknowledged(node, notification, instance));
+        notification.current.contains(LeaseState::WRITE)
+            && tokio::time::timeout(PROMPT_ACKNOWLEDGEMENT, acknowledged).await.is_ok()
     }
 
     /// Sends the notification again over another connection if its connection closes before TCP's
