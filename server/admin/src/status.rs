@@ -133,6 +133,15 @@ pub(super) async fn status_after_join(
     status
 }
 
+/// Only a join records an IP address in the log, and an arbiter never joins.
+fn add_connected_addresses(nodes: &mut [pb::Node], joined: &JoinedNode) {
+    for node in nodes.iter_mut().filter(|node| node.host().is_none()) {
+        if let Some(address) = joined.view.connected_address(NodeId(node.id)) {
+            node.peer_address = address.to_string();
+        }
+    }
+}
+
 /// `reports` are the members' own reports.
 fn build_status(
     joined: &JoinedNode,
@@ -148,14 +157,10 @@ fn build_status(
     let info = state.cluster();
     let members = cluster.members();
     let mut nodes = list_nodes(&state, &members, reports);
-    // Only a join records an IP address in the log, and an arbiter never joins.
-    for node in nodes.iter_mut().filter(|node| node.host().is_none()) {
-        if let Some(address) = view.connected_address(NodeId(node.id)) {
-            node.peer_address = address.to_string();
-        }
-    }
+    add_connected_addresses(&mut nodes, joined);
     pb::StatusReply {
         next_node_id: next_node_id(&members, &state),
+        work: Some(joined.log_metrics.with_storage_work()),
         node: incarnation.node.0,
         incarnation: incarnation.number.0,
         serving: view.is_serving(),

@@ -273,17 +273,11 @@ pub async fn change_names(
             let vfs = node.volume_with(file.volume, permit)?;
             let dir = locations::parent_dir(location)?;
             let target = EntryRef { dir: &dir, name: location.name(), key: *file };
-            let bin_directory = match recycle_or_remove(node, &*vfs, target, duty).await {
+            match recycle_or_remove(node, &*vfs, target, duty).await {
                 // The parent directory was removed after an earlier attempt had deleted the file.
-                Err(VfsError::Replaced { expected, .. }) if expected == dir.key => {
-                    return Ok(Vec::new());
-                }
-                removed => removed?,
-            };
-            if !must_sync_deletion(node, duty) {
-                return Ok(Vec::new());
+                Err(VfsError::Replaced { expected, .. }) if expected == dir.key => Ok(Vec::new()),
+                removed => removed,
             }
-            Ok(bin_directory.into_iter().chain([dir]).collect())
         }
         DutyKind::CheckEmpty { file, location } => {
             let vfs = node.volume_with(file.volume, permit)?;
@@ -336,21 +330,26 @@ pub async fn change_names(
     }
 }
 
-/// Returns the directory of the recycle bin that has got the file, if any.
+/// Returns the directories that must be synced afterwards, in order.
 async fn recycle_or_remove(
     node: &Node,
     vfs: &dyn Vfs,
     target: EntryRef<'_>,
     duty: &Duty,
-) -> Result<Option<DirRef>, VfsError> {
+) -> Result<Vec<DirRef>, VfsError> {
+    let must_sync = must_sync_deletion(node, duty);
     if let Some(request) = &duty.recycle {
-        let recycling =
-            recycling::recycle(node, vfs, target, request, duty.id, must_sync_deletion(node, duty));
-        if let RecycleResult::Moved(directory) = Box::pin(recycling).await? {
-            return Ok(Some(directory));
+        let recycling = recycling::recycle(node, vfs, target, request, duty.id, must_sync);
+        if let RecycleResult::Moved(bin) = Box::pin(recycling).await? {
+            return Ok(if must_sync { vec![bin, target.dir.clone()] } else { Vec::new() });
         }
     }
-    vfs.remove(node.issuer(), target).await.map(|_| None)
+    if !must_sync {
+        return vfs.remove(node.issuer(), target).await.map(|_| Vec::new());
+    }
+    let is_stable = vfs.remove_and_try_sync(node.issuer(), target).await?
+        && !lost_names::is_sync_due(node, vfs.volume());
+    Ok(if is_stable { Vec::new() } else { vec![target.dir.clone()] })
 }
 
 async fn sync_directories(

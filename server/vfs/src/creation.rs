@@ -90,12 +90,14 @@ pub struct CreatedFile {
     pub key: FileKey,
     /// The object, open for reading and writing, if creating it left a descriptor.
     pub opened: Option<Arc<dyn VfsFile>>,
+    /// The call has also made the name stable, so the caller need not sync the directory.
+    pub is_name_stable: bool,
 }
 
 impl CreatedFile {
     /// An object that is not open.
     pub fn closed(key: FileKey) -> CreatedFile {
-        CreatedFile { key, opened: None }
+        CreatedFile { key, opened: None, is_name_stable: false }
     }
 }
 

@@ -469,6 +469,21 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         name: &str,
     ) -> VfsResult<CreatedFile>;
 
+    /// Moves a staged object like [`Vfs::publish_staged`], unless `name` stands for an existing object in another spelling. The
+    /// caller must have reserved the name.
+    async fn publish_new(
+        &self,
+        issuer: IoIssuer,
+        staged: &StagedObject,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<CreatedFile> {
+        match self.lookup(issuer, dir, name).await? {
+            Some(_) => Err(VfsError::AlreadyExists),
+            None => self.publish_staged(issuer, staged, dir, name).await,
+        }
+    }
+
     /// The marker of the object that `name`, in exactly this spelling, denotes in `dir`. `None` if there is no object,
     /// or one without a marker.
     async fn find_marker(
@@ -530,6 +545,12 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// Removes a file or an empty directory. A name that denotes another object by now is
     /// [`VfsError::Replaced`] and stays.
     async fn remove(&self, issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult>;
+
+    /// Like [`Vfs::remove`], for a caller that needs the removal to be stable. True if it is. Otherwise [`Vfs::sync_dir`] has to
+    /// follow.
+    async fn remove_and_try_sync(&self, issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<bool> {
+        self.remove(issuer, entry).await.map(|_| false)
+    }
 
     /// Checks whether [`Vfs::remove`] would fail, as far as that is predictable: a read-only volume, a directory that
     /// the server may not write to, an immutable file.

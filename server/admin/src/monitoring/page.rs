@@ -33,6 +33,18 @@ pub struct LogMetrics {
     pub routes: Arc<RouteCounters>,
 }
 
+impl LogMetrics {
+    /// The commits so far, and the work of this process on its volumes.
+    pub(crate) fn with_storage_work(&self) -> pb::NodeWork {
+        let storage = holdfast_vfs::local::storage_work();
+        pb::NodeWork {
+            commits: self.commits.snapshot().buckets.iter().sum(),
+            storage_jobs: storage.jobs,
+            storage_syncs: storage.syncs,
+        }
+    }
+}
+
 /// Writes all metrics.
 pub async fn render(service: &AdminService) -> Result<String, Status> {
     let status = service.status(Request::new(pb::StatusRequest {})).await?.into_inner();
@@ -104,6 +116,7 @@ impl Collector for MetricsPage {
             "File data that clients have written",
             self.counts.written_bytes,
         )?;
+        writer.storage_work(self.status.work.unwrap_or_default())?;
         writer.histogram(
             "commit_seconds",
             "Time until a change of this node was in the log and applied",
@@ -356,6 +369,19 @@ impl MetricWriter<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    fn storage_work(&mut self, work: pb::NodeWork) -> fmt::Result {
+        self.counter(
+            "storage_jobs",
+            "Trips to the threads that call the storage",
+            work.storage_jobs,
+        )?;
+        self.counter(
+            "storage_syncs",
+            "Syncs of files and directories on volumes",
+            work.storage_syncs,
+        )
     }
 
     fn routes(&mut self, routes: &RouteCounters) -> fmt::Result {

@@ -387,6 +387,11 @@ fn status_json(status: &pb::StatusReply) -> Value {
         "withdrawn": status.withdrawn,
         "leader": json::nonzero(status.leader),
         "applied": status.applied,
+        "work": status.work.map(|work| json!({
+            "commits": work.commits,
+            "storage_jobs": work.storage_jobs,
+            "storage_syncs": work.storage_syncs,
+        })),
         "log_trouble": status.log_trouble,
         "listen_trouble": status.listen_trouble,
         "waits_for_storage": status.waits_for_storage,

@@ -52,7 +52,7 @@ impl UndeliveredOpens {
             for (written, opens) in self.0 {
                 if written.await.is_err() {
                     for local in opens {
-                        close(&node, &local).await;
+                        Box::pin(close(&node, &local)).await;
                     }
                 }
             }

@@ -58,7 +58,7 @@ async fn close(
     let first_sync =
         if open.descriptor.is_unsynced() { sync_through_gate(ctx, open).await? } else { Ok(()) };
     if open.open_ref.is_transient() {
-        return close_transient(ctx, open, request).await;
+        return Box::pin(close_transient(ctx, open, request)).await;
     }
     let delete_on_close = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
     forbidden_content::remove_before_close(ctx, open).await?;

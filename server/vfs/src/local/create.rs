@@ -6,16 +6,19 @@
 //! ZFS.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, NodeId};
 use rustix::fs::{AtFlags, Mode, OFlags, Statx};
 use rustix::io::Errno;
 
 use super::errno::os_error;
+use super::file::LocalFile;
 use super::fs_object::FsObject;
 use super::inheritance::{CreationSite, NewObject, ParentDirectory};
 use super::journal::device_of;
 use super::node_staging::FlushTiming;
+use super::open_fd::FdAccess;
 use super::security::replace_descriptor;
 use super::staging::store_marker;
 use super::volume::{
@@ -25,10 +28,32 @@ use super::walk::for_each_name;
 use crate::byte_names::encode_name;
 use crate::name_cache::MissPolicy;
 use crate::name_rules::ORPHAN_PREFIX;
-use crate::{CreateParams, DirRef, FileKind, VfsError, VfsResult};
+use crate::{CreateParams, CreatedFile, DirRef, FileKind, VfsError, VfsResult};
 
 /// Prefix of temporary names in a staging directory. The names of intents never begin with it.
 pub(super) const TEMPORARY_PREFIX: &str = "new-";
+
+/// An object that has just got its name.
+pub(super) struct NamedObject {
+    pub(super) key: FileKey,
+    /// A descriptor for reading and writing, if the object could stay open.
+    pub(super) fd: Option<OwnedFd>,
+    pub(super) is_name_stable: bool,
+}
+
+impl NamedObject {
+    /// Turns the descriptor into an open file of `volume`.
+    pub(super) fn adopt(self, volume: &Arc<VolumeState>) -> VfsResult<CreatedFile> {
+        let NamedObject { key, fd, is_name_stable } = self;
+        let mut created = CreatedFile { key, opened: None, is_name_stable };
+        if let Some(fd) = fd {
+            volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
+            let file = LocalFile::adopt(volume, fd, key, FileKind::File, FdAccess::ReadWrite)?;
+            created.opened = Some(Arc::new(file));
+        }
+        Ok(created)
+    }
+}
 
 impl VolumeState {
     /// Creates a complete object under its name.
@@ -46,15 +71,14 @@ impl VolumeState {
     }
 
     /// Creates an object like [`VolumeState::create_exclusive`], unless `name` matches an existing one in another
-    /// spelling. The name must be reserved. Also returns a descriptor for reading and writing, if creating the object
-    /// left one.
+    /// spelling. The name must be reserved.
     pub(super) fn create_new(
         &self,
         node: NodeId,
         dir: &DirRef,
         name: &str,
         params: &CreateParams,
-    ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
+    ) -> VfsResult<NamedObject> {
         self.check_new_name(dir, name)?;
         let (fd, statx) = self.open_dir_with_stat(dir)?;
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
@@ -73,10 +97,9 @@ impl VolumeState {
             // Another program may have created the name. The next search must not rely on names that were read before.
             self.name_cache.invalidate(Some(&[dir.key]));
         }
-        if created.is_ok() && params.stable {
-            self.keep_parent_for_sync(dir.key, fd);
-        }
-        created
+        let (key, fd) = created?;
+        let is_name_stable = params.stable && self.try_sync_in_job(dir.key, parent.fd);
+        Ok(NamedObject { key, fd, is_name_stable })
     }
 
     fn create_in(

@@ -29,6 +29,7 @@ pub(crate) mod in_memory;
 mod inheritance;
 mod integrity;
 mod io_buffers;
+mod jobs;
 mod journal;
 mod listing;
 mod metadata;
@@ -69,15 +70,15 @@ pub(crate) mod tests;
 mod thread_role;
 mod tree_walk;
 mod unreadable;
-mod unsynced_parent;
 pub mod usage;
 mod volume;
 mod volume_id_file;
 mod walk;
+mod work_counts;
 mod write_times;
 
 use std::ops::Range;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -85,7 +86,7 @@ use async_trait::async_trait;
 use holdfast_proto::types::{FileKey, FileTime, VolumeId};
 
 use super::{
-    CreateParams, CreatedFile, DirEntry, DirRef, EntryRef, FileKind, FileRef, FileStat, HostChange,
+    CreateParams, CreatedFile, DirEntry, DirRef, EntryRef, FileRef, FileStat, HostChange,
     IntentMarker, IoIssuer, LinkTarget, LockHolderSource, MarkedObject, MountReport, NameChange,
     OpenAccess, RemoveResult, RenameMode, RenameResult, ResolvedPath, SnapshotError,
     SnapshotPattern, SnapshotProgram, SnapshotProvider, StagedObject, StorageLock, UnreadableEntry,
@@ -93,22 +94,22 @@ use super::{
 };
 use crate::unix_rights::StrictPermissions;
 use crate::{DirectoryQuota, QuotaError, RangeCloneId, RestoreId, StagedRestore};
-use errno::os_error;
-use file::LocalFile;
 use fs_object::FsObject;
+use jobs::{attempt_on, run_locking_on, run_on};
 use mirror_barrier::MirrorBarrier;
 pub use mirror_barrier::wait_for_mirror;
 use names::OwnedEntryRef;
 pub use open_error::VolumeOpenError;
-use open_fd::FdAccess;
 pub use pool::BLOCKING_THREADS_MAX;
 pub use quota::{QuotaMeans, directory_quota, projects, set_directory_limit, start_counting};
 use snapshots::{SnapshotMethod, VolumeSnapshots};
+use staging::TakenSpellings;
 pub use subvolume_staging::remove_orphans_of_subvolumes;
 pub use thread_role::mark_connection_thread;
 use volume::{VolumeState, VolumeView};
 pub use volume_id_file::VolumeIdFile;
 use walk::ResolvePurpose;
+pub use work_counts::{StorageWork, storage_work};
 
 /// One directory of this host, served as a volume.
 #[derive(Clone, Debug)]
@@ -208,6 +209,24 @@ impl LocalVolume {
         snapshots_of_path.map_or(&self.state, |snapshots| snapshots.volume())
     }
 
+    async fn publish(
+        &self,
+        issuer: IoIssuer,
+        staged: &StagedObject,
+        dir: &DirRef,
+        name: &str,
+        spellings: TakenSpellings,
+    ) -> VfsResult<CreatedFile> {
+        let staged = staged.clone();
+        let dir = dir.clone();
+        let name = name.to_owned();
+        run_on(self.common_view(&VolumePath::root(), &dir.path)?, move |volume| {
+            let publish = || volume.publish_staged(issuer.node, &staged, &dir, &name, spellings);
+            volume.within(&dir, publish)?.adopt(volume)
+        })
+        .await
+    }
+
     /// Resolves a client's path like [`LocalVolume::run_read_only`]. If only the last component is not in memory, its
     /// parent is not resolved again.
     async fn resolve_path(
@@ -244,48 +263,6 @@ impl LocalVolume {
         })
         .await
     }
-}
-
-/// A new object. `fd` is the descriptor for reading and writing that creating a file has left.
-fn created_file(
-    volume: &Arc<VolumeState>,
-    key: FileKey,
-    fd: Option<OwnedFd>,
-) -> VfsResult<CreatedFile> {
-    let Some(fd) = fd else { return Ok(CreatedFile::closed(key)) };
-    volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
-    let file = LocalFile::adopt(volume, fd, key, FileKind::File, FdAccess::ReadWrite)?;
-    Ok(CreatedFile { key, opened: Some(Arc::new(file)) })
-}
-
-/// Runs read-only `work` on this thread. `None` if not all that it needs is in memory.
-fn attempt_on<T>(volume: &VolumeState, work: impl FnOnce() -> T) -> Option<T> {
-    if volume.has_metadata_in_memory {
-        volume.pool.attempt(|| in_memory::attempt(work))
-    } else {
-        None
-    }
-}
-
-/// Runs `work` on the threads of its volume.
-async fn run_on<T, F>(volume: &Arc<VolumeState>, work: F) -> VfsResult<T>
-where
-    T: Send + 'static,
-    F: FnOnce(&Arc<VolumeState>) -> VfsResult<T> + Send + 'static,
-{
-    let job_volume = Arc::clone(volume);
-    volume.pool.run(move || work(&job_volume)).await
-}
-
-/// Runs `work`, which may begin by taking the lock of a file, on the blocking pool. Changes to
-/// the names of streams take such a lock.
-async fn run_locking_on<T, F>(view: &Arc<VolumeState>, work: F) -> VfsResult<T>
-where
-    T: Send + 'static,
-    F: Fn(&Arc<VolumeState>) -> VfsResult<T> + Send + Sync + 'static,
-{
-    let volume = Arc::clone(view);
-    view.pool.run_locking(move || work(&volume)).await
 }
 
 #[async_trait]
@@ -456,9 +433,9 @@ impl Vfs for LocalVolume {
         let name = name.to_owned();
         let params = params.clone();
         run_on(self.volume_of(&dir.path), move |volume| {
-            let (key, fd) =
-                volume.within(&dir, || volume.create_new(issuer.node, &dir, &name, &params))?;
-            created_file(volume, key, fd)
+            volume
+                .within(&dir, || volume.create_new(issuer.node, &dir, &name, &params))?
+                .adopt(volume)
         })
         .await
     }
@@ -519,15 +496,17 @@ impl Vfs for LocalVolume {
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<CreatedFile> {
-        let staged = staged.clone();
-        let dir = dir.clone();
-        let name = name.to_owned();
-        run_on(self.common_view(&VolumePath::root(), &dir.path)?, move |volume| {
-            let fd =
-                volume.within(&dir, || volume.publish_staged(issuer.node, &staged, &dir, &name))?;
-            created_file(volume, staged.key, fd)
-        })
-        .await
+        self.publish(issuer, staged, dir, name, TakenSpellings::Exact).await
+    }
+
+    async fn publish_new(
+        &self,
+        issuer: IoIssuer,
+        staged: &StagedObject,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<CreatedFile> {
+        self.publish(issuer, staged, dir, name, TakenSpellings::Any).await
     }
 
     async fn find_marker(
@@ -616,6 +595,12 @@ impl Vfs for LocalVolume {
     async fn remove(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult> {
         let entry = OwnedEntryRef::from(entry);
         run_locking_on(self.volume_of(&entry.dir.path), move |volume| volume.remove(&entry)).await
+    }
+
+    async fn remove_and_try_sync(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<bool> {
+        let entry = OwnedEntryRef::from(entry);
+        let view = self.volume_of(&entry.dir.path);
+        run_locking_on(view, move |volume| volume.remove_and_try_sync(&entry)).await
     }
 
     async fn check_removable(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<()> {

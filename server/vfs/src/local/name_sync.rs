@@ -1,6 +1,6 @@
 //! Makes names stable: those of one directory, or all of a volume when it is not known which directories have changed.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Weak};
 
 use holdfast_proto::types::FileKey;
@@ -21,22 +21,22 @@ impl VolumeState {
         let group = self.directory_sync_group(dir.key);
         let volume = Arc::clone(self);
         let location = dir.file_ref();
-        let kept = volume.take_parent_for_sync(dir.key);
         // The directory is opened by the job, so that callers who share another's sync make no call at all.
         let sync = move || {
-            let (handle, kind) = match kept {
-                Some(handle) => (handle, FileKind::Directory),
-                None => {
-                    let (handle, statx) =
-                        volume.open_handle_with(&location, StatFields::Identity)?;
-                    // A file can have names, too: those of its streams.
-                    (handle, kind_of(&statx).ok_or(VfsError::NotADirectory)?)
-                }
-            };
-            let fd = reopen(handle.as_fd(), kind, FdAccess::ReadOnly).map_err(os_error("open"))?;
-            sync_calls::fsync(&fd)
+            let (handle, statx) = volume.open_handle_with(&location, StatFields::Identity)?;
+            // A file can have names, too: those of its streams.
+            let kind = kind_of(&statx).ok_or(VfsError::NotADirectory)?;
+            sync_by_handle(handle.as_fd(), kind)
         };
         group.sync(&self.dir_sync_failure, || self.pool.sync(sync)).await
+    }
+
+    /// Syncs a directory in the job that has changed it, which saves a trip to another thread. False if the caller has to call
+    /// [`VolumeState::sync_dir`]: to share a sync with others, or to get the error.
+    pub(super) fn try_sync_in_job(&self, key: FileKey, handle: BorrowedFd<'_>) -> bool {
+        let Some(_permit) = self.pool.try_reserve_sync() else { return false };
+        let sync = || sync_by_handle(handle, FileKind::Directory);
+        self.directory_sync_group(key).try_sync_alone(&self.dir_sync_failure, sync)
     }
 
     /// The group that lets concurrent syncs of one directory share one sync.
@@ -74,4 +74,12 @@ impl VolumeState {
         }
         Ok(())
     }
+}
+
+fn sync_by_handle(handle: BorrowedFd<'_>, kind: FileKind) -> VfsResult<()> {
+    let fd = match kind {
+        FileKind::Directory => open_directory(handle, "."),
+        _ => reopen(handle, kind, FdAccess::ReadOnly),
+    };
+    sync_calls::fsync(fd.map_err(os_error("open"))?)
 }

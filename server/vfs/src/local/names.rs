@@ -345,12 +345,25 @@ impl VolumeState {
         if is_stream(&entry.name) {
             return self.remove_stream(entry);
         }
+        self.remove_in(self.open_dir(&entry.dir)?.as_fd(), entry)
+    }
+
+    /// Removes a name. True if that is stable already.
+    pub(super) fn remove_and_try_sync(&self, entry: &OwnedEntryRef) -> VfsResult<bool> {
+        if is_stream(&entry.name) {
+            return self.remove_stream(entry).map(|_| false);
+        }
         let dir = self.open_dir(&entry.dir)?;
+        self.remove_in(dir.as_fd(), entry)?;
+        Ok(self.try_sync_in_job(entry.dir.key, dir.as_fd()))
+    }
+
+    fn remove_in(&self, dir: BorrowedFd<'_>, entry: &OwnedEntryRef) -> VfsResult<RemoveResult> {
         if self.is_hidden(entry.dir.key, &entry.name) {
             return Err(VfsError::InvalidName(NameError::Reserved));
         }
-        self.avoid_silly_rename(dir.as_fd())?;
-        let statx = match self.key_and_stat(dir.as_fd(), &entry.name)? {
+        self.avoid_silly_rename(dir)?;
+        let statx = match self.key_and_stat(dir, &entry.name)? {
             None => {
                 // An earlier attempt may have been interrupted before this step.
                 self.remove_all_external(entry.key)?;
@@ -364,9 +377,9 @@ impl VolumeState {
         let kind = kind_of(&statx);
         let flags = match kind {
             Some(FileKind::Directory) => {
-                self.close_queues.wait_for_closes(dir.as_fd())?;
+                self.close_queues.wait_for_closes(dir)?;
                 if self.is_btrfs && self.has_internal_directories(entry.key) {
-                    super::subvolume_staging::remove_if_unused(dir.as_fd(), &entry.name)?;
+                    super::subvolume_staging::remove_if_unused(dir, &entry.name)?;
                 }
                 AtFlags::REMOVEDIR
             }
@@ -374,8 +387,8 @@ impl VolumeState {
         };
         let is_last_link = kind == Some(FileKind::Directory) || statx.stx_nlink <= 1;
         let has_streams =
-            is_last_link && self.may_have_external(&FsObject::Child(dir.as_fd(), &entry.name));
-        match rustix::fs::unlinkat(&dir, &*encode_name(&entry.name), flags) {
+            is_last_link && self.may_have_external(&FsObject::Child(dir, &entry.name));
+        match rustix::fs::unlinkat(dir, &*encode_name(&entry.name), flags) {
             Ok(()) => {
                 if has_streams {
                     self.remove_all_external(entry.key)?;

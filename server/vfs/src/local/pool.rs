@@ -9,12 +9,12 @@ use std::any::Any;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::mount_monitor::MountMonitor;
-use super::thread_role;
+use super::{thread_role, work_counts};
 use crate::{LockHolder, LockHolderSource, VfsError, VfsResult};
 
 /// Limit for the blocking threads of a runtime that calls the storage. Volumes limit their own calls and closes to a few
@@ -165,6 +165,11 @@ impl BlockingPool {
         }
     }
 
+    /// The right to sync within a job that is running already. None while the volume has as many syncs as it may.
+    pub(super) fn try_reserve_sync(&self) -> Option<SemaphorePermit<'_>> {
+        self.syncs.try_acquire().ok()
+    }
+
     /// Runs a sync on a thread that may block.
     pub(super) async fn sync<F>(&self, work: F) -> VfsResult<()>
     where
@@ -198,6 +203,7 @@ pub(super) fn spawn_storage_job<T: Send + 'static>(
     permit: Option<OwnedSemaphorePermit>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
+    work_counts::count_job();
     tokio::task::spawn_blocking(move || {
         let _permit = permit;
         thread_role::run_storage_job(work)

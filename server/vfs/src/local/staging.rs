@@ -11,7 +11,7 @@ use std::sync::Arc;
 use holdfast_proto::types::{FileKey, NodeId};
 use rustix::fs::{Mode, OFlags, XattrFlags};
 
-use super::create::remove_leftover;
+use super::create::{NamedObject, remove_leftover};
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::inheritance::{CreationSite, NewObject, ParentDirectory};
@@ -29,6 +29,13 @@ use crate::{
 const MARKER_ATTRIBUTE: &str = "user.holdfast.intent";
 const MARKER_VERSION: u8 = 1;
 const MARKER_LEN: usize = 33;
+
+/// Which existing names keep an object from getting its name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TakenSpellings {
+    Exact,
+    Any,
+}
 
 impl VolumeState {
     /// Creates a complete object with an intent marker in the staging directory of `node`.
@@ -104,18 +111,21 @@ impl VolumeState {
         staged
     }
 
-    /// Moves an object that `node` has staged to its final name. Returns a descriptor for reading and writing, if the
-    /// object could stay open.
+    /// Moves an object that `node` has staged to its final name.
     pub(super) fn publish_staged(
         &self,
         node: NodeId,
         staged: &StagedObject,
         dir: &DirRef,
         name: &str,
-    ) -> VfsResult<Option<OwnedFd>> {
+        spellings: TakenSpellings,
+    ) -> VfsResult<NamedObject> {
         self.check_new_name(dir, name)?;
         let (fd, statx) = self.open_dir_with_stat(dir)?;
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
+        if spellings == TakenSpellings::Any && self.lookup_in(parent.fd, dir.key, name)?.is_some() {
+            return Err(VfsError::AlreadyExists);
+        }
         let staging = self.staging_with(node, staged)?;
         let stays_open = self.stays_open_when_moved(staged.kind);
         let access =
@@ -126,12 +136,11 @@ impl VolumeState {
         staging.move_out(&staged_name(staged.marker), staged.kind, parent.fd, name)?;
         let object =
             object.and_then(|object| self.descriptor_after_naming(object, parent.fd, name));
-        if staged.stable {
-            self.keep_parent_for_sync(dir.key, fd);
-        } else {
+        if !staged.stable {
             staging.flush_journal_later(FlushTiming::Immediate);
         }
-        Ok(object)
+        let is_name_stable = staged.stable && self.try_sync_in_job(dir.key, parent.fd);
+        Ok(NamedObject { key: staged.key, fd: object, is_name_stable })
     }
 
     /// Sets group, mode and ACLs of a staged object that is about to be moved to `parent`. Fails if another attempt has

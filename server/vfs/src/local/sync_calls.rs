@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use super::mount_monitor;
+use super::{mount_monitor, work_counts};
 use crate::{VfsError, VfsResult};
 
 pub(super) fn fsync(fd: impl AsFd) -> VfsResult<()> {
@@ -18,6 +18,7 @@ pub(super) fn syncfs(fd: impl AsFd) -> VfsResult<()> {
 
 /// Converts the result of a sync.
 pub(super) fn sync_result(result: Result<(), Errno>) -> VfsResult<()> {
+    work_counts::count_sync();
     mount_monitor::record_sync(result);
     result.map_err(|errno| VfsError::SyncFailed(errno.to_string()))
 }

@@ -33,6 +33,18 @@ pub(super) struct SyncGroup {
 }
 
 impl SyncGroup {
+    /// Runs `sync` on this thread, unless another sync is running or has failed. True if it has succeeded. It serves no other
+    /// caller, because the mount monitor confirms it only when the job ends.
+    pub(super) fn try_sync_alone(
+        &self,
+        first_failure: &SyncFailure,
+        sync: impl FnOnce() -> VfsResult<()>,
+    ) -> bool {
+        let Ok(_turn) = self.served.try_lock() else { return false };
+        first_failure.get().is_none()
+            && sync().inspect_err(|failure| record_failure(first_failure, failure)).is_ok()
+    }
+
     /// Returns when a sync that began after this call has ended. Runs `sync` unless another caller's
     /// sync serves this call, too. The first failure is stored in `first_failure`, and all later calls return it.
     pub(super) async fn sync<F>(
@@ -97,6 +109,22 @@ mod tests {
             caller.await.unwrap().unwrap();
         }
         assert!(runs.load(Ordering::SeqCst) < 32);
+    }
+
+    #[tokio::test]
+    async fn a_sync_alone_yields_to_another_one_and_its_failure_is_final() {
+        let group = SyncGroup::default();
+        let first_failure = SyncFailure::new();
+        let beside_another = || async {
+            assert!(!group.try_sync_alone(&first_failure, || unreachable!()));
+            Ok(())
+        };
+        group.sync(&first_failure, beside_another).await.unwrap();
+        assert!(group.try_sync_alone(&first_failure, || Ok(())));
+        let failure = VfsError::SyncFailed("broken".into());
+        assert!(!group.try_sync_alone(&first_failure, || Err(failure.clone())));
+        assert!(!group.try_sync_alone(&first_failure, || Ok(())));
+        assert_eq!(group.sync(&first_failure, || std::future::ready(Ok(()))).await, Err(failure));
     }
 
     #[tokio::test]

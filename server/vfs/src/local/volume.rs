@@ -42,7 +42,6 @@ use super::sparse;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::thread_role::debug_assert_may_call_storage;
 use super::unreadable::UnreadableEntries;
-use super::unsynced_parent::UnsyncedParent;
 use super::volume_id_file::VolumeIdFile;
 use crate::byte_names::{decode_name, encode_name};
 use crate::name_cache::NameCache;
@@ -105,7 +104,6 @@ pub(super) struct VolumeState {
     staging: StorageFd,
     pub(super) node_stagings: OpenStagings,
     pub(super) staging_renewal: StagingRenewal,
-    pub(super) unsynced_parent: UnsyncedParent,
     pub(super) id_scheme: FileIdScheme,
     /// The subvolume that contains the root.
     pub(super) subvolume: RootSubvolume,
@@ -221,7 +219,6 @@ impl VolumeState {
             close_queues,
             node_stagings: Mutex::default(),
             staging_renewal: StagingRenewal::default(),
-            unsynced_parent: Mutex::default(),
             window_budget: WindowBudget::default(),
             unreadable: UnreadableEntries::default(),
             name_cache: NameCache::new(),

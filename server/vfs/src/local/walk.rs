@@ -188,26 +188,30 @@ impl VolumeState {
             return self.lookup_stream(dir, name);
         }
         check_name(name)?;
-        let fd = self.open_dir(dir)?;
+        self.lookup_in(self.open_dir(dir)?.as_fd(), dir.key, name)
+    }
+
+    /// Like [`VolumeState::lookup`], for a valid name in a directory that is open already.
+    pub(super) fn lookup_in(
+        &self,
+        dir: BorrowedFd<'_>,
+        key: FileKey,
+        name: &str,
+    ) -> VfsResult<Option<DirEntry>> {
+        let reader = self.name_reader.of(dir);
         // Confirming that a name is missing reads a small directory. A mount of CephFS then knows all its names, so the
         // exact name costs no request if it is looked up afterwards.
         if self.profile.is_cephfs()
-            && self.name_cache.is_known_absent(self.name_reader.of(fd.as_fd()), dir.key, name)?
-            && self
-                .name_cache
-                .find(self.name_reader.of(fd.as_fd()), dir.key, name, MissPolicy::NameReserved)?
-                .is_none()
-            && self.entry(fd.as_fd(), name)?.is_none()
+            && self.name_cache.is_known_absent(reader, key, name)?
+            && self.name_cache.find(reader, key, name, MissPolicy::NameReserved)?.is_none()
+            && self.entry(dir, name)?.is_none()
         {
             return Ok(None);
         }
-        let found =
-            self.find(fd.as_fd(), dir.key, name, MissPolicy::NameReserved, VolumeState::entry)?;
-        if found.is_some()
-            && self.name_cache.is_known_absent(self.name_reader.of(fd.as_fd()), dir.key, name)?
-        {
+        let found = self.find(dir, key, name, MissPolicy::NameReserved, VolumeState::entry)?;
+        if found.is_some() && self.name_cache.is_known_absent(reader, key, name)? {
             // Another program has just created the name. A CREATE that fails because of it must find it next time.
-            self.name_cache.invalidate(Some(&[dir.key]));
+            self.name_cache.invalidate(Some(&[key]));
         }
         Ok(found)
     }

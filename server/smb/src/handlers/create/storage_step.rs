@@ -17,8 +17,8 @@ use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes};
 use holdfast_vfs::unix_rights::rights_of_everyone;
 use holdfast_vfs::{
-    CreateParams, CreatedFile, DirRef, FileKind, IntentMarker, OpenAccess, OverwriteParams,
-    ResolvedPath, StagedObject, Vfs, VfsError,
+    CreateParams, CreatedFile, FileKind, IntentMarker, OpenAccess, OverwriteParams, ResolvedPath,
+    StagedObject, Vfs, VfsError,
 };
 use tracing::warn;
 
@@ -196,9 +196,7 @@ async fn create_file(
             Err(error) => return name_changed_or_error(error),
         }
     };
-    sync_new_name(ctx, vfs, &resolved.parent).await?;
-    let location = locations::child(&resolved.parent, &resolved.name);
-    Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
+    finish_new_name(ctx, vfs, resolved, Ok(file)).await
 }
 
 async fn publish(
@@ -207,13 +205,8 @@ async fn publish(
     resolved: &ResolvedPath,
     staged: &StagedObject,
 ) -> Result<CreateStepResult, VfsError> {
-    let issuer = ctx.node.issuer();
     // The name may have been taken in another case before it was reserved.
-    let result = match vfs.lookup(issuer, &resolved.parent, &resolved.name).await {
-        Ok(None) => vfs.publish_staged(issuer, staged, &resolved.parent, &resolved.name).await,
-        Ok(Some(_)) => Err(VfsError::AlreadyExists),
-        Err(error) => Err(error),
-    };
+    let result = vfs.publish_new(ctx.node.issuer(), staged, &resolved.parent, &resolved.name).await;
     finish_new_name(ctx, vfs, resolved, result).await
 }
 
@@ -228,7 +221,10 @@ async fn finish_new_name(
         Ok(file) => file,
         Err(error) => return name_changed_or_error(error),
     };
-    sync_new_name(ctx, vfs, &resolved.parent).await?;
+    // A continuously available share only acknowledges what is stable, and that includes names.
+    if ctx.tree.settings.continuously_available && !file.is_name_stable {
+        vfs.sync_dir(ctx.node.issuer(), &resolved.parent).await?;
+    }
     let location = locations::child(&resolved.parent, &resolved.name);
     Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
 }
@@ -264,15 +260,6 @@ pub(super) async fn discard_staged_file(ctx: &RequestContext, vfs: &dyn Vfs, mar
     if let Err(error) = vfs.discard_staged(ctx.node.issuer(), marker).await {
         warn!(?marker, %error, "cannot remove a staged file");
     }
-}
-
-/// Makes a new name stable. A continuously available share only acknowledges what is stable, and
-/// that includes names.
-async fn sync_new_name(ctx: &RequestContext, vfs: &dyn Vfs, dir: &DirRef) -> Result<(), VfsError> {
-    if ctx.tree.settings.continuously_available {
-        vfs.sync_dir(ctx.node.issuer(), dir).await?;
-    }
-    Ok(())
 }
 
 async fn overwrite(
@@ -313,6 +300,6 @@ async fn overwrite(
     handle.overwrite(&parameters).await?;
     let action = if supersede { CreateAction::Superseded } else { CreateAction::Overwritten };
     // Programs on the host would take the close of this descriptor for the end of an upload.
-    let file = CreatedFile { key: existing.stat.key, opened: Some(handle) };
+    let file = CreatedFile { opened: Some(handle), ..CreatedFile::closed(existing.stat.key) };
     Ok(CreateStepResult::Done { file, action, location: existing.location.clone() })
 }

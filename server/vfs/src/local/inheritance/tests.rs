@@ -10,6 +10,7 @@ use holdfast_proto::types::FileAttributes;
 use super::super::posix_acl::unix_rights;
 use super::super::tests::ScratchDirectory;
 use super::*;
+use crate::local::staging::TakenSpellings;
 use crate::{CreateParams, IntentMarker, OverwriteParams, VolumePath};
 
 const KINDS: [FileKind; 2] = [FileKind::File, FileKind::Directory];
@@ -71,7 +72,7 @@ fn create_from(scratch: &ScratchDirectory, new: CreateParams) -> UnixRights {
     volume.create_exclusive(node, &dir, &names[0], &new).unwrap();
     volume.create_exclusive(node, &dir, &names[1], &stable).unwrap();
     let staged = volume.stage(node, IntentMarker(1), &dir, &stable).unwrap();
-    volume.publish_staged(node, &staged, &dir, &names[2]).unwrap();
+    volume.publish_staged(node, &staged, &dir, &names[2], TakenSpellings::Exact).unwrap();
     let (fd, statx) = volume.open_dir_with_stat(&dir).unwrap();
     volume
         .create_in_place(ParentDirectory { fd: fd.as_fd(), statx: &statx }, &names[3], &new)

@@ -9,6 +9,7 @@ use holdfast_proto::types::FileAttributes;
 use super::super::profile::FileSystemProfile;
 use super::super::tests::{ScratchDirectory, backdate, long_ago};
 use super::*;
+use crate::local::staging::TakenSpellings;
 use crate::name_rules::STAGING_DIRECTORY;
 use crate::{CreateParams, IntentMarker};
 
@@ -37,7 +38,9 @@ fn creates_change_no_staging_directory_but_that_of_their_node() {
     for kind in [FileKind::File, FileKind::Directory] {
         volume.create_exclusive(SURVIVOR, &root, &format!("a{kind:?}"), &new(kind)).unwrap();
         let staged = volume.stage(SURVIVOR, MARKER, &root, &new(kind)).unwrap();
-        volume.publish_staged(SURVIVOR, &staged, &root, &format!("b{kind:?}")).unwrap();
+        volume
+            .publish_staged(SURVIVOR, &staged, &root, &format!("b{kind:?}"), TakenSpellings::Exact)
+            .unwrap();
     }
     for path in others {
         assert_eq!(fs::metadata(path).unwrap().modified().unwrap(), long_ago());
@@ -142,7 +145,7 @@ fn on_cephfs_the_staging_directory_is_renewed_unless_it_has_an_object() {
         }
     };
     create_until_renewal("a");
-    volume.publish_staged(SURVIVOR, &staged, &root, "staged").unwrap();
+    volume.publish_staged(SURVIVOR, &staged, &root, "staged", TakenSpellings::Exact).unwrap();
     assert_ne!(first.metadata().unwrap().nlink(), 0);
     create_until_renewal("b");
     assert_eq!(first.metadata().unwrap().nlink(), 0);

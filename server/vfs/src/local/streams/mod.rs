@@ -226,12 +226,18 @@ impl StreamOwner<'_> {
             return Ok(Some(found));
         }
         let fold = |name: &str| name.chars().map(fold_char).collect::<Vec<_>>();
-        let streams = self.streams()?;
-        let find = |name: &str| {
-            let requested = fold(name);
-            streams.iter().find(|stream| fold(&stream.name) == requested).cloned()
-        };
-        Ok(find(name).or_else(|| find(&attribute::client_name(&to_storage_name(name)?))))
+        let stored_names = self.stored_names()?;
+        let names =
+            BTreeSet::from_iter(stored_names.iter().map(|name| attribute::client_name(name)));
+        let replaced = to_storage_name(name).map(|stored| attribute::client_name(&stored));
+        for requested in [name].into_iter().chain(replaced.as_deref()).map(fold) {
+            for candidate in names.iter().filter(|candidate| fold(candidate) == requested) {
+                if let Some(found) = self.find_exact(candidate)? {
+                    return Ok(Some(found));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// The stream with this id. `name` is its last known name.
