@@ -105,12 +105,8 @@ async fn explain_empty_list(
     paths: &[String],
     user: &str,
 ) -> anyhow::Result<String> {
-    let is_known = |names: &[String], requested: &str| {
-        names.iter().any(|name| FoldedName::new(name) == FoldedName::new(requested))
-    };
-    let users: Vec<String> = client.users().await?.into_iter().map(|user| user.name).collect();
     // Users of a domain are in no list.
-    if !user.is_empty() && !user.contains('\\') && !is_known(&users, user) {
+    if !user.is_empty() && !user.contains('\\') && !has_user(client, user).await? {
         return Ok(format!("there is no user \"{user}\"; `holdfast user list` lists them"));
     }
     if let Some(reason) = paths::explain_missing_share(client, paths).await? {
@@ -118,6 +114,11 @@ async fn explain_empty_list(
     }
     let is_everywhere = paths.first().is_some_and(String::is_empty);
     Ok(if is_everywhere { "nothing is open" } else { "nothing is open there" }.to_owned())
+}
+
+async fn has_user(client: &mut AdminClient, name: &str) -> anyhow::Result<bool> {
+    let name = FoldedName::new(name);
+    Ok(client.users().await?.iter().any(|user| FoldedName::new(&user.name) == name))
 }
 
 /// Closes an open file by its number, or everything that is open at a path, but not below it.
