@@ -92,7 +92,9 @@ pub fn all() -> Vec<BenchmarkCase> {
         [("persistent create, delete", "temp-persistent"), ("persistent open, close", "persistent")]
     {
         let case = BenchmarkCase::new(title, name, ALL);
-        cases.extend([case.clone(), case.beside_ctdb()]);
+        let on_two_nodes =
+            BenchmarkCase::new(&format!("{title}, on two nodes"), name, &[2]).spread();
+        cases.extend([case.clone(), case.beside_ctdb(), on_two_nodes]);
     }
     cases.extend(NAMES.map(|(title, name)| BenchmarkCase::new(title, name, ALL)));
     for (title, name) in NAMES {
@@ -144,6 +146,14 @@ mod tests {
     fn a_chosen_row_keeps_its_repetition_beside_ctdb() {
         let chosen = with_titles(&["persistent open".to_owned(), "list".to_owned()]);
         let titles = Vec::from_iter(chosen.into_iter().map(|case| case.title));
-        assert_eq!(titles, ["persistent open, close", "the same beside CTDB", "list 10,000 files"]);
+        assert_eq!(
+            titles,
+            [
+                "persistent open, close",
+                "the same beside CTDB",
+                "persistent open, close, on two nodes",
+                "list 10,000 files"
+            ]
+        );
     }
 }

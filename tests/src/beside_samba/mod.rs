@@ -3,6 +3,7 @@
 //! Both run at the same time, and each measurement takes place on one of them and then on the other. Other load on the
 //! machine therefore affects both.
 
+mod account;
 mod bench_process;
 mod cases;
 mod ctdb;
@@ -20,11 +21,13 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
+use rustix::process::Signal;
 
 use crate::client::TestAccount;
 use crate::cluster::{ClusterKind, ClusterSettings, TestCluster, program_under_test};
 use crate::failover::machine::MachineInfo;
 
+use account::Account;
 use bench_process::BenchProcess;
 use cases::{BenchmarkCase, MetricKind};
 use ctdb::CtdbCluster;
@@ -41,6 +44,7 @@ Starts a cluster of three nodes and a Samba server in TMPDIR, and measures one a
 with real clients on trees of files, then with \"holdfast bench\". Prints the tables of docs/measurements.md,
 which takes about an hour; --row chooses some of their rows: --row tree those of trees, and --row disk
 those of databases and virtual disks, which are also compared with \"fio\" and need 11 GiB.
+--row account prints what each operation waits for and costs, needs no Samba, and fails beyond its budgets.
 --only, --clients, --spread and --continuously-available choose other rows instead.
 Needs root and the packages \"samba\", \"samba-vfs-modules\", \"smbclient\" and \"rclone\". Rows with persistent
 handles need Samba 4.25, and rows with CTDB the package \"ctdb\". The kernel's client runs in user-mode Linux:
@@ -87,8 +91,8 @@ pub struct ComparisonArguments {
     /// Also measure a cluster of this older "holdfast" program. It should be a release build too
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
-    /// Leave Holdfast its default, which encrypts all rows. Samba still signs. Without --old, the older
-    /// program's column has this program with signed traffic
+    /// Have all servers encrypt in all rows, as Holdfast does by default. Without --old, the older program's
+    /// column has this program with signed traffic
     #[arg(long)]
     encrypted: bool,
     /// Keep one read or write of each client in flight in the rows that --only chooses
@@ -162,73 +166,107 @@ struct HoldfastTargets {
 }
 
 async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
-    let chosen = arguments.selected_cases();
-    let mut tree_cases = trees::all_cases();
-    tree_cases.retain(|case| arguments.selects(case.title));
-    let mut disk_cases = disks::all_cases();
-    disk_cases.retain(|case| arguments.selects(&case.title));
-    if chosen.as_ref().is_some_and(Vec::is_empty) && tree_cases.is_empty() && disk_cases.is_empty()
-    {
-        bail!("no row has such a title: docs/measurements.md lists them");
-    }
+    let rows = SelectedRows::of(arguments)?;
     let kind = if arguments.moving_volume { ClusterKind::MovingVolume } else { ClusterKind::Plain };
     let old_cluster = match &arguments.old {
-        Some(program) if program.is_file() => {
-            Some(start_cluster(program.canonicalize()?, ClusterKind::Plain).await?)
-        }
+        Some(program) if program.is_file() => Some(
+            start_cluster(program.canonicalize()?, ClusterKind::Plain, arguments.encrypted).await?,
+        ),
         Some(program) => bail!("--old names {}, which is not a file", program.display()),
-        None if arguments.encrypted => Some(start_cluster(program_under_test()?, kind).await?),
+        None if arguments.encrypted => {
+            Some(start_cluster(program_under_test()?, kind, false).await?)
+        }
         None => None,
     };
-    let cluster = start_cluster(program_under_test()?, kind).await?;
-    for signing in old_cluster.iter().chain((!arguments.encrypted).then_some(&cluster)) {
-        choose_signing(signing).await?;
-    }
-    let [major, minor] = samba::version()?;
-    println!("{}. Samba {major}.{minor}.", MachineInfo::measure(cluster.directory())?);
-    if chosen.is_none() {
+    let cluster = start_cluster(program_under_test()?, kind, arguments.encrypted).await?;
+    println!("{}.", MachineInfo::measure(cluster.directory())?);
+    if arguments.selected_cases().is_none() {
         println!(
             "{}",
             idle::measure(&cluster, cluster.wait_for_leader(START_TIMEOUT).await?).await?
         );
     }
-    let holdfast = HoldfastTargets {
-        current: BenchmarkTarget::of_cluster(&cluster),
-        old: old_cluster.as_ref().map(BenchmarkTarget::of_cluster),
-    };
-    let home = cluster.directory().join("samba");
-    let samba = SambaServer::start(&home, &home, "").await?;
     let mut failed = 0;
-    if !tree_cases.is_empty() {
-        let comparison = TreeComparison {
-            samba: &samba,
-            cluster: &cluster,
-            old_cluster: old_cluster.as_ref(),
-            rounds: arguments.rounds,
-            scale: arguments.tree_scale,
-        };
-        failed += comparison.print_table(&tree_cases).await;
-    }
-    if !disk_cases.is_empty() {
-        let comparison = DiskComparison {
-            samba: &samba,
+    if !rows.account.is_empty() {
+        let account = Account {
             cluster: &cluster,
             old_cluster: old_cluster.as_ref(),
             rounds: arguments.rounds,
             seconds: arguments.seconds,
         };
-        failed += comparison.print_table(&disk_cases);
+        failed += account.print_table(&rows.account).await?;
     }
-    let cases = chosen.unwrap_or_else(cases::all);
-    if !cases.is_empty() {
-        failed += print_table(arguments, &holdfast, &samba, cluster.directory(), &cases).await?;
+    if rows.needs_samba() {
+        failed += compare_with_samba(arguments, &rows, &cluster, old_cluster.as_ref()).await?;
     }
-    drop(samba);
     cluster.stop().await?;
     if let Some(old_cluster) = old_cluster {
         old_cluster.stop().await?;
     }
     if failed > 0 { Err(anyhow!("measurements that failed: {failed}")) } else { Ok(()) }
+}
+
+/// The rows of each table that the options choose.
+struct SelectedRows {
+    account: Vec<account::AccountCase>,
+    trees: Vec<trees::TreeCase>,
+    disks: Vec<disks::DiskCase>,
+    benchmarks: Vec<BenchmarkCase>,
+}
+
+impl SelectedRows {
+    fn of(arguments: &ComparisonArguments) -> anyhow::Result<SelectedRows> {
+        let mut rows = SelectedRows {
+            account: account::all_cases(),
+            trees: trees::all_cases(),
+            disks: disks::all_cases(),
+            benchmarks: arguments.selected_cases().unwrap_or_else(cases::all),
+        };
+        rows.account.retain(|case| arguments.selects(case.title));
+        rows.trees.retain(|case| arguments.selects(case.title));
+        rows.disks.retain(|case| arguments.selects(&case.title));
+        if rows.account.is_empty() && !rows.needs_samba() {
+            bail!("no row has such a title: docs/measurements.md lists them");
+        }
+        Ok(rows)
+    }
+
+    fn needs_samba(&self) -> bool {
+        !(self.trees.is_empty() && self.disks.is_empty() && self.benchmarks.is_empty())
+    }
+}
+
+/// Prints the tables that have Samba's figures. Returns the number of cases that failed.
+async fn compare_with_samba(
+    arguments: &ComparisonArguments,
+    rows: &SelectedRows,
+    cluster: &TestCluster,
+    old_cluster: Option<&TestCluster>,
+) -> anyhow::Result<usize> {
+    let [major, minor] = samba::version()?;
+    println!("\nSamba {major}.{minor}.");
+    let home = cluster.directory().join("samba");
+    let encryption = if arguments.encrypted { "server smb encrypt = desired\n" } else { "" };
+    let samba = SambaServer::start(&home, &home, encryption).await?;
+    let ComparisonArguments { rounds, seconds, tree_scale: scale, .. } = *arguments;
+    let mut failed = 0;
+    if !rows.trees.is_empty() {
+        let comparison = TreeComparison { samba: &samba, cluster, old_cluster, rounds, scale };
+        failed += comparison.print_table(&rows.trees).await;
+    }
+    if !rows.disks.is_empty() {
+        let comparison = DiskComparison { samba: &samba, cluster, old_cluster, rounds, seconds };
+        failed += comparison.print_table(&rows.disks);
+    }
+    if !rows.benchmarks.is_empty() {
+        let holdfast = HoldfastTargets {
+            current: BenchmarkTarget::of_cluster(cluster),
+            old: old_cluster.map(BenchmarkTarget::of_cluster),
+        };
+        failed += print_table(arguments, &holdfast, &samba, cluster.directory(), &rows.benchmarks)
+            .await?;
+    }
+    Ok(failed)
 }
 
 /// Starts CTDB in `directory` if a case needs it, and measures each case. Returns the number of cases that failed.
@@ -266,7 +304,11 @@ async fn print_table(
 }
 
 /// Starts three nodes of `program`, with [`SHARES`].
-async fn start_cluster(program: PathBuf, kind: ClusterKind) -> anyhow::Result<TestCluster> {
+async fn start_cluster(
+    program: PathBuf,
+    kind: ClusterKind,
+    encrypts: bool,
+) -> anyhow::Result<TestCluster> {
     let settings = ClusterSettings { program, nodes: 3, account: TestAccount::standard() };
     let cluster = TestCluster::start(settings, kind).await?;
     if kind == ClusterKind::MovingVolume {
@@ -274,13 +316,15 @@ async fn start_cluster(program: PathBuf, kind: ClusterKind) -> anyhow::Result<Te
         cluster.wait_until_listening(1, START_TIMEOUT).await?;
     } else {
         cluster.wait_until_all_listen(START_TIMEOUT).await?;
-        // A client of the leader saves a hop for each commit, so the clients' node must have the same role in each cluster.
+        // A client of the leader saves a hop for each commit, so the clients' node must begin in the same role in each cluster.
+        // After a drain, it would not ask for leadership for a while.
         if cluster.wait_for_leader(START_TIMEOUT).await? == 1 {
-            cluster.run_admin_command(1, &["node", "drain", "1"]).await?;
-            cluster.run_admin_command(1, &["node", "resume", "1"]).await?;
-            cluster.wait_until_listening(1, START_TIMEOUT).await?;
+            cluster.process(1)?.send_signal(Signal::KILL)?;
+            cluster.wait_for_leader(START_TIMEOUT).await?;
+            cluster.wait_until_all_listen(START_TIMEOUT).await?;
         }
     }
+    choose_encryption(&cluster, encrypts).await?;
     // As in most installations, no share contains another one.
     cluster.run_admin_command(1, &["share", "remove", &TestAccount::standard().share]).await?;
     for (share, options) in SHARES.into_iter().zip([&["--not-continuously-available"][..], &[]]) {
@@ -294,12 +338,13 @@ async fn start_cluster(program: PathBuf, kind: ClusterKind) -> anyhow::Result<Te
     Ok(cluster)
 }
 
-/// Makes a cluster sign its traffic, as Samba does. Releases before 0.6.0 do so by default, and report no rule.
-async fn choose_signing(cluster: &TestCluster) -> anyhow::Result<()> {
+/// Makes a cluster encrypt or sign its traffic. Releases before 0.6.0 sign by default, and report no rule.
+async fn choose_encryption(cluster: &TestCluster, encrypts: bool) -> anyhow::Result<()> {
     let status: serde_json::Value =
         serde_json::from_str(&cluster.run_admin_command(1, &["status", "--json"]).await?)?;
-    if status.get("encryption").is_some() {
-        cluster.run_admin_command(1, &["cluster", "set", "--encryption", "marked-shares"]).await?;
+    if status.get("encryption").is_some() != encrypts {
+        let rule = if encrypts { "required" } else { "marked-shares" };
+        cluster.run_admin_command(1, &["cluster", "set", "--encryption", rule]).await?;
     }
     Ok(())
 }

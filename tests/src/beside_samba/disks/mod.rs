@@ -202,6 +202,7 @@ fn print_row(case: &DiskCase, columns: &[&Column], rounds: &[DiskRound]) {
     if case.is_beside_copy {
         let samba = cell(0, |round| Some(round.samba.copy_rate));
         let holdfast = cell(0, |round| Some(round.holdfast.copy_rate));
-        println!("| that copy (MB/s) | {samba} | {holdfast} |");
+        let old = cell(0, |round| Some(round.old?.copy_rate));
+        println!("| that copy (MB/s) | {samba} | {holdfast} | {old} |");
     }
 }
