@@ -50,7 +50,7 @@ def initialize_nodes(hosts, start_services):
 def run_guided_setup(hosts, start_services):
     """docs/first-cluster.md, for storage that has a built-in fence"""
     peers = "".join(f" --peer {host.address}" for host in hosts[1:])
-    set_up_and_join(hosts, f"holdfast setup{peers}", start_services)
+    set_up_and_join(hosts, f"holdfast setup --console{peers}", start_services)
     add_user_and_share(hosts)
 
 

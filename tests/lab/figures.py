@@ -31,7 +31,7 @@ from mds_loss import lose_hosts_with_mds
 from mds_requests import measure_requests
 from remote_vss import SHARE as VSS_SHARE
 from remote_vss import check_failover, check_samba_clients, write
-from size_limit import LIMIT, check_size_limit, check_size_on_mount
+from size_limit import LIMIT, check_home_limits, check_size_limit, check_size_on_mount
 from smbtools import Smbclient, run
 from speed import measure_speed
 from writer import PASSWORD, SHARE, USER, Damage, LockingWriter, Writer, serves
@@ -255,6 +255,7 @@ def fill_limited_share(lab):
     first.run(f"ip route add {LINK}.0/24 via {own_address_towards(first)}")
     check_size_on_mount(first.address, f"username={USER},password={PASSWORD}")
     restore_lost_quota(lab)
+    check_home_limits(lambda line: lab.hosts[1].run(line).stdout, first.address)
     return Result("size-limit", "every node shows the limit and refuses a write beyond it; a lost quota returns", True)
 
 

@@ -139,6 +139,7 @@ CASES = [
     Case("comparison", "is interrupted", "scrubbing", BTRFS, btrfs.comparison_is_interrupted),
     Case("size limit", "is changed", "serving", BTRFS, btrfs.limit_is_changed),
     Case("size limit", "follows the log", "serving", DRBD, size_limits.limit_follows_the_log),
+    Case("home limit", "holds", "serving", DRBD, size_limits.homes_have_their_limits),
     Case("standby disk", "is reported", "serving", BTRFS, guided_setup.lost_disk_is_reported),
     Case("empty disks", "are set up", "starting", BTRFS, guided_setup.setup_with_slips_and_interruptions,
          start=Start.EMPTY_DISKS),

@@ -1,6 +1,10 @@
 """Size limits on XFS, whose quotas the kernels of many machines lack."""
 
+from size_limit import check_home_limits
+
 from ..waiting import wait_until
+from .console import switch_console_on
+from .network import FLOATING_ADDRESS
 from .site import MOUNT_POINT
 from .trial import Trial
 
@@ -12,13 +16,23 @@ SETTINGS = b'format = 1\n[[share]]\nname = "bids"\npath = "bids"\nsize_limit = "
 BIDS = f"{MOUNT_POINT}/bids"
 
 
-def limit_follows_the_log(trial: Trial) -> None:
-    """All commands run on the standby."""
+def mount_with_quotas(trial: Trial) -> None:
     for host in trial.site.roles():
         host.run(USE_QUOTAS)
     trial.site.await_standby()
     trial.owner.run("holdfast volume move 1")
     trial.expect_service()
+
+
+def homes_have_their_limits(trial: Trial) -> None:
+    switch_console_on(trial)
+    mount_with_quotas(trial)
+    check_home_limits(trial.site.roles()[1].run, FLOATING_ADDRESS)
+
+
+def limit_follows_the_log(trial: Trial) -> None:
+    """All commands run on the standby."""
+    mount_with_quotas(trial)
     owner, standby = trial.site.roles()
 
     def mebibytes(directory: str = BIDS) -> int:
