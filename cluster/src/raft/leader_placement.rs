@@ -76,7 +76,9 @@ pub async fn yield_leadership(
     let may_yield = {
         let state = submitter.replica.state();
         let successors = leadership_successors(&roster.members(), &state, submitter.node);
-        successors.iter().any(|candidate| candidate.node == successor) && !has_suspect(&state)
+        successors.iter().any(|candidate| candidate.node == successor)
+            && !has_suspect(&state)
+            && !has_tree_watch(&state)
     };
     if !may_yield || submitter.raft.as_leader().is_err() {
         return;
@@ -93,4 +95,9 @@ pub async fn yield_leadership(
 fn has_suspect(state: &ClusterState) -> bool {
     incarnations::all(state)
         .any(|(_, status)| matches!(status, IncarnationStatus::Suspected { .. }))
+}
+
+/// A new term can lose the changes that nodes have forwarded, and the watch of a tree would then have to list it again.
+fn has_tree_watch(state: &ClusterState) -> bool {
+    state.tree_watches(state.files().map(|(file, _)| file)).next().is_some()
 }
