@@ -216,6 +216,13 @@ fn spawn_optional_tasks(world: &Arc<SimWorld>, node: &Arc<Node>) {
     }
 }
 
+/// A run has few commands. The leader stays in scripted cases, which choose it and count its entries, and with a planted bug,
+/// whose seed is recorded from such a run.
+fn commands_to_lead(plan: &Plan) -> Option<u64> {
+    let is_scripted = plan.rules || plan.shortcuts || plan.pairs;
+    (!is_scripted && plan.planted.is_none()).then_some(16)
+}
+
 fn snapshots(plan: &Plan) -> SnapshotConfig {
     let defaults = SnapshotConfig::default();
     let segment_bytes = match plan.options.short_segments {
@@ -265,8 +272,7 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
             Some(_) if !world.plan.moving => Duration::ZERO,
             Some(_) | None => MemberConfig::DEFAULT_REPLICATION_DELAY,
         },
-        // A run has few commands. Planted bugs have their seeds from runs whose leader stays.
-        commands_to_lead: world.plan.planted.is_none().then_some(16),
+        commands_to_lead: commands_to_lead(&world.plan),
         delegation: world.plan.delegation_policy(),
     }
 }
