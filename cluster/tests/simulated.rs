@@ -560,7 +560,8 @@ fn a_node_whose_disk_was_slow_does_not_attract_leadership() {
         let member = host.up.lock().clone().expect("a node");
         let commit =
             world.machines[&slow].1.spawn(async move { member.submit(put_share("data")).await });
-        sleep(Duration::from_millis(1500)).await;
+        // Longer than an election, but not so long that the node is fenced.
+        sleep(Duration::from_millis(700)).await;
         host.log.stall(false);
         commit.await.expect("no panic").expect("an outcome");
         sleep(Duration::from_secs(10)).await;
