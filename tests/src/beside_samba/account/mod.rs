@@ -2,6 +2,8 @@
 
 mod floor;
 
+use std::path::Path;
+
 use anyhow::{Context, bail};
 use serde_json::Value;
 
@@ -17,12 +19,26 @@ const REQUESTS_PER_OPERATION: f64 = 2.0;
 /// Runs of `holdfast bench` within which leadership must have moved to the client's node.
 const WARM_UP_RUNS_MAX: usize = 30;
 
+const XFS_MAGIC: rustix::fs::FsWord = 0x5846_5342;
+
 /// A measurement of `holdfast bench`, with one client.
 pub struct AccountCase {
     pub title: &'static str,
     measurement: &'static str,
     share: &'static str,
+    /// On XFS.
     budget: Waits,
+}
+
+impl AccountCase {
+    /// On XFS, the sync of a directory covers a new file in it. Elsewhere that file may need a sync, and a trip for it.
+    fn budget_in(&self, directory: &Path) -> anyhow::Result<Waits> {
+        let Waits { commits, syncs, trips } = self.budget;
+        if syncs == 0.0 || rustix::fs::statfs(directory)?.f_type == XFS_MAGIC {
+            return Ok(self.budget);
+        }
+        Ok(Waits { commits, syncs: syncs + 1.0, trips: trips + 1.0 })
+    }
 }
 
 /// What an operation waits for, one after the other.
@@ -109,8 +125,9 @@ impl Account<'_> {
             if !old.is_empty() {
                 print_row("the same, old program", &old, &floor);
             }
-            if waits.exceeds(&case.budget) {
-                println!("| that exceeds the budget: {:?} |", case.budget);
+            let budget = case.budget_in(self.cluster.directory())?;
+            if waits.exceeds(&budget) {
+                println!("| that exceeds the budget: {budget:?} |");
                 failed += 1;
             }
         }
