@@ -184,7 +184,7 @@ impl BreakSender {
     }
 
     /// An open that breaks write caching waits for the acknowledgement, whose entry would queue behind the record of the sending.
-    /// That record only starts a timer of many seconds, so it can wait a moment, and is then mostly needless.
+    /// The record only starts a timer of many seconds, so it can wait a moment, and is then mostly needless.
     async fn is_acknowledged_promptly(
         &self,
         node: &Node,
