@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail, ensure};
 use holdfast_client::{ClientOffer, LogonAttempt, ShareSession};
 use holdfast_proto::NtStatus;
+use holdfast_proto::crypto::Cipher;
 use holdfast_proto::info::directory::{DirectoryClass, decode_listing};
 use holdfast_proto::info::file::{
     FileBasicInformation, FileDispositionInformation, FileEndOfFileInformation,
@@ -75,7 +76,11 @@ impl WindowsCopyClient {
         let connection =
             ClientConnection::open(share.address, TIMEOUT, true, monitor, leases.clone()).await?;
         let logon = LogonAttempt {
-            offer: ClientOffer { expects_cluster: false, ..ClientOffer::FOR_CLUSTER },
+            offer: ClientOffer {
+                expects_cluster: false,
+                ciphers: &[Cipher::Aes128Gcm],
+                ..ClientOffer::FOR_CLUSTER
+            },
             ..share.account.logon_attempt(random.guid(), TIMEOUT)
         };
         let session = logon.run(&connection, &mut random, &mut SessionId(0)).await;
