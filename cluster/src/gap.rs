@@ -34,6 +34,31 @@ pub enum Gap {
     LogToState,
 }
 
+/// How far the source of a handover has got.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HandoverStep {
+    /// No request runs on the connections, and their writes are stable.
+    AtRest,
+    /// The target expects the connections.
+    Offered,
+    /// The source serves neither the connections nor their sessions.
+    Detached,
+    Suspended,
+    /// The target has the keys.
+    StateSent,
+    /// The log has the sessions on the target.
+    Moved,
+    AddressRemoved,
+    SocketsSent,
+    /// Only the release of the address is left.
+    Finished,
+}
+
+/// Names a step of a handover, at which the simulator lets something fail.
+#[cfg(not(madsim))]
+#[inline(always)]
+pub async fn pass_handover(_step: HandoverStep) {}
+
 /// Names a gap. Does nothing outside the simulator.
 #[cfg(not(madsim))]
 #[inline(always)]
@@ -56,7 +81,9 @@ pub fn is_reply_lost(_reply: &dyn std::fmt::Debug) -> bool {
 }
 
 #[cfg(madsim)]
-pub use simulated::{GapHook, HookPoint, PauseFuture, after_reply, is_reply_lost, pass, set_hook};
+pub use simulated::{
+    GapHook, HookPoint, PauseFuture, after_reply, is_reply_lost, pass, pass_handover, set_hook,
+};
 
 #[cfg(madsim)]
 mod simulated {
@@ -66,12 +93,14 @@ mod simulated {
     use std::pin::Pin;
     use std::rc::Rc;
 
-    use super::Gap;
+    use super::{Gap, HandoverStep};
 
     /// Where a node's task is.
     pub enum HookPoint<'a> {
         /// At a gap.
         Gap(Gap),
+        /// At a step of a handover.
+        Handover(HandoverStep),
         /// A reply has arrived for the task.
         Reply(&'a dyn Debug),
         /// A reply of another node may get lost. If there is anything to wait for, it is lost.
@@ -96,6 +125,13 @@ mod simulated {
     /// Names a gap, and waits if the simulation freezes the node there.
     pub async fn pass(gap: Gap) {
         if let Some(stop) = stop(HookPoint::Gap(gap)) {
+            stop.await;
+        }
+    }
+
+    /// Names a step of a handover, and waits if the simulation lets something fail there.
+    pub async fn pass_handover(step: HandoverStep) {
+        if let Some(stop) = stop(HookPoint::Handover(step)) {
             stop.await;
         }
     }

@@ -1,6 +1,8 @@
 //! Requests between nodes outside the log. They are not stored: a node that gets no reply sends the request again, or
 //! waits until the peer is fenced.
 
+use std::fmt;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_proto::types::{ClientGuid, FileKey, NodeId, SessionId};
@@ -45,6 +47,18 @@ pub enum PeerRequest {
     /// Carry out a part of an examination of the cluster: clocks, the path between nodes, the storage. Only the server
     /// knows the contents, which have at most [`EXAMINE_BYTES_MAX`] bytes.
     Examine(Bytes),
+    /// Take a step of a handover of client connections. It is sent once, and through no other node.
+    Handover(SecretBytes),
+}
+
+/// A message that contains keys.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SecretBytes(pub Bytes);
+
+impl fmt::Debug for SecretBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
 }
 
 /// The most bytes in one request or reply of an examination.
@@ -60,7 +74,7 @@ pub enum PeerReply {
     ConnectionAlive,
     /// The request is for another incarnation, or the peer cannot carry it out now.
     NotNow,
-    /// The reply to [`PeerRequest::Examine`].
+    /// The reply to [`PeerRequest::Examine`] and to [`PeerRequest::Handover`].
     Examined(Bytes),
     /// The peer agrees to a claim. Its own commands about the file are in the log up to `applied_index`.
     ClaimGranted { applied_index: u64 },

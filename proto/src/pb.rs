@@ -6,6 +6,11 @@ pub mod doctor {
     include!(concat!(env!("OUT_DIR"), "/holdfast.doctor.rs"));
 }
 
+/// The state of client connections that one node hands over to another.
+pub mod handover {
+    include!(concat!(env!("OUT_DIR"), "/holdfast.handover.rs"));
+}
+
 /// Log entries: the commands that nodes submit to the cluster.
 pub mod log {
     include!(concat!(env!("OUT_DIR"), "/holdfast.log.rs"));

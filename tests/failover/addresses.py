@@ -339,7 +339,8 @@ def main():
     if os.geteuid() != 0:
         print("not run: it takes root")
         return 0
-    with DevCluster() as cluster:
+    # A connection that is handed over would be neither tickled nor reset.
+    with DevCluster(extra=("--drain-grace", "20s")) as cluster:
         # It is founded; from here on its nodes run elsewhere.
         cluster.process.send_signal(signal.SIGINT)
         cluster.process.wait(30)

@@ -24,6 +24,7 @@ mod volume_trouble;
 
 use core::net::IpAddr;
 
+use crate::state::WaitNumber;
 use holdfast_proto::types::{
     AccessMask, ClientGuid, CompletionFilter, CreateAction, CreateDisposition, CreateGuid,
     CreateOptions, FileAttributes, FileKey, Guid, Incarnation, LeaseKey, LeaseState, NodeId,
@@ -322,6 +323,22 @@ pub enum Command {
     EndTakeover {
         reclaimed: Vec<OpenRef>,
         unclaimed: Vec<OpenRef>,
+    },
+    /// Records that the submitter has sealed, drained and synced the opens of these sessions, to hand them over. Skips
+    /// sessions that it does not serve.
+    SuspendSessions {
+        sessions: Vec<SessionId>,
+    },
+    /// Binds suspended sessions of the submitter, with their opens, to `to`. Nothing changes that a client could notice. Skips
+    /// sessions that cannot move.
+    MoveSessions {
+        sessions: Vec<SessionId>,
+        to: NodeIncarnation,
+    },
+    /// Gives a waiting request the place that it had before a handover.
+    ResumeWait {
+        wait: SubmitId,
+        place: WaitNumber,
     },
     /// Records the syncs of files whose opens have outlived a process of the submitter's host. Clients can then reclaim the
     /// `stable` opens. The `lost` ones are closed.

@@ -119,7 +119,11 @@ impl Command {
             Cluster(command) => command.required_version(),
             Tick => FIRST,
             EndLostSessions { .. } => RELEASE_0_3,
-            BeginRestore { .. } | RecordSyncs { .. } => RELEASE_0_6,
+            BeginRestore { .. }
+            | MoveSessions { .. }
+            | RecordSyncs { .. }
+            | ResumeWait { .. }
+            | SuspendSessions { .. } => RELEASE_0_6,
             AfterSteps { .. }
             | AckLeaseBreak { .. }
             | AckOplockBreak { .. }

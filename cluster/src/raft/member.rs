@@ -402,8 +402,8 @@ impl Cluster for ClusterMember {
         let message = encode_request(self.incarnation.number.0, limit, &request);
         let pending_reply = async {
             match request {
-                // An examination is about the path between these two nodes.
-                PeerRequest::Examine(_) => {
+                // An examination is about the path between these two nodes, and no third one may see the keys of a handover.
+                PeerRequest::Examine(_) | PeerRequest::Handover(_) => {
                     peer_requests::send_directly(&self.links, peer.0, message, limit).await
                 }
                 _ => peer_requests::send(&self.links, peer.0, message, limit).await,

@@ -204,6 +204,8 @@ async fn drain(
         warning: String::new(),
         awaited_clients: serving.awaited_clients,
         cut_off_clients: serving.cut_off_clients,
+        moved_connections: serving.moved_connections,
+        unmoved_clients: serving.unmoved_clients,
     })
 }
 
@@ -255,8 +257,8 @@ fn ongoing_moves(state: &ClusterState, node: NodeId) -> Option<String> {
     }
     (!leaving.is_empty()).then(|| {
         format!(
-            "It is too late to cancel the move of {}. Clients there must reconnect. Those that cannot are cut off unless they \
-             finish within timers.drain_grace_ms.",
+            "It is too late to cancel the move of {}. Clients there that are not handed over must reconnect. Those that cannot \
+             are cut off unless they finish within timers.drain_grace_ms.",
             leaving.join(", ")
         )
     })

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures::future::join_all;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_proto::types::NodeId;
+use holdfast_proto::types::{NodeId, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,6 +25,8 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Recovery timeout if a service manager restarts the nodes. A node may stay frozen for a minute.
 const REMOTE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// A fault waits for this list, and a frozen node delays it.
+const SESSION_LIST_TIMEOUT: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Injects node faults into a running cluster, and heals it.
@@ -161,6 +163,13 @@ impl FaultInjector {
         let _no_injections = self.injection_lock.write().await;
         let refusal = self.drain_refusal.lock().take();
         refusal.map_or(Ok(()), |reason| Err(anyhow!("the node cannot be drained: {reason}")))
+    }
+
+    /// The node that serves a session. None if the cluster does not say so promptly.
+    pub async fn node_of(&self, session: SessionId) -> Option<NodeId> {
+        let sessions = timeout(SESSION_LIST_TIMEOUT, async { self.admin().await.sessions().await });
+        let sessions = sessions.await.ok()?.ok()?;
+        sessions.iter().find(|listed| listed.id == session.0).map(|listed| NodeId(listed.node))
     }
 
     async fn leader(&self) -> Option<NodeId> {

@@ -79,7 +79,7 @@ pub const LONG_ABOUT: &str = "Test whether a program survives a failover of its 
     its own words. The share is empty at the start of each round.\n\n\
     Faults begin with a certain request, such as the second WRITE. The same seed gives the same faults with the same \
     requests.\n\n\
-    A node that is drained or restarted first lets a client finish that cannot reconnect. The round then says that the \
+    A node that is drained or restarted hands its connections over to another one. The round then says that the \
     command was never interrupted. To test its reconnect at such a stop, pass --drain-grace 0.\n\n\
     With --node-dir or --config, this uses a running cluster instead. Each of its nodes must allow that by its \
     configuration file:\n  \
@@ -140,7 +140,7 @@ pub struct ChaosArguments {
     /// Let one node serve the volume at a time, as with DRBD or a shared disk. Faults then move it
     #[arg(long, conflicts_with_all = ["node_dir", "config"])]
     moving_volume: bool,
-    /// How long drain, restart and restart-all wait for a client that cannot reconnect; 20s unless given. With 0 they cut it off
+    /// Close connections at drain and restart, instead of handing them over. Waits this long for a client that cannot reconnect
     #[arg(long, value_name = "TIME", conflicts_with_all = ["node_dir", "config"], value_parser = parse_drain_grace)]
     drain_grace: Option<Duration>,
     #[command(flatten)]

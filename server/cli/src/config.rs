@@ -49,6 +49,8 @@ pub const EXAMPLE_CONFIG: &str = r#"A configuration file:
                                    # node then offers no multichannel
   proxies = []                     # addresses from which proxies connect. Their
                                    # clients get no multichannel
+  handover = true                  # at a planned stop, connections move with their
+                                   # floating address. false: clients reconnect
 
   [quic]                           # optional: SMB over QUIC; see docs/quic.md
   listen = ["192.0.2.1:443"]       # UDP; default: 0.0.0.0:443

@@ -311,6 +311,8 @@ pub fn serving_report(node: &Node) -> pb::Serving {
         lacks_storage: node.storage_health.is_down(now),
         awaited_clients: stop.awaited_clients,
         cut_off_clients: stop.cut_off_clients,
+        moved_connections: node.handovers.moved_count(),
+        unmoved_clients: stop.unmoved_clients,
         maintenance: None,
         share_conditions: Vec::new(),
     }

@@ -22,5 +22,6 @@ pub mod own_process;
 pub mod random;
 #[cfg(not(madsim))]
 pub mod snapshot_command;
+pub mod sockets;
 #[cfg(not(madsim))]
 pub mod wireguard;

@@ -10,7 +10,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NlasIterator};
 use rustix::io::Errno;
 use rustix::net::AddressFamily;
 
-use crate::addresses::linux::netlink::NetlinkSocket;
+use crate::addresses::linux::netlink::{NetlinkSocket, attribute};
 
 pub type WireGuardKey = [u8; 32];
 
@@ -144,13 +144,6 @@ impl WireGuardInterface {
 /// Both families that are used here have version 1.
 fn command(number: u8, attributes: &[u8]) -> Vec<u8> {
     [&[number, 1, 0, 0], attributes].concat()
-}
-
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = 4 + value.len();
-    let mut bytes = [&(length as u16).to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
-    bytes.resize(length.next_multiple_of(4), 0);
-    bytes
 }
 
 fn list_of_one(kind: u16, element: &[Vec<u8>]) -> Vec<u8> {

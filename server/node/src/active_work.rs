@@ -26,7 +26,7 @@ pub enum WorkItem {
     Close(OpenRef),
     /// The close of an open that its client did not request.
     End(OpenRef),
-    /// A session that is being added to the node's table.
+    /// A session that is being added to the node's table, or has left it for a handover.
     Session(SessionId),
 }
 

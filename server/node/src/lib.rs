@@ -12,6 +12,7 @@ pub mod duties;
 pub mod faults;
 pub mod framing;
 pub mod gate;
+pub mod handover;
 pub mod home_budget;
 pub mod home_directories;
 pub mod limits;
@@ -55,6 +56,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use futures::future::join_all;
 use holdfast_auth::{
     DomainNameCache, DomainPasswordVerifier, DomainQuery, DomainServiceError, HostUsers,
     KerberosVerifier, NameServiceError, OfferedMechanisms, UnixIds,
@@ -64,7 +66,7 @@ use holdfast_host::addresses::{InterfaceAddress, NodeAddresses};
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditLog};
 pub use holdfast_keeper::storage_health;
 use holdfast_keeper::storage_health::StorageHealth;
-use holdfast_proto::types::{ClientGuid, SessionId, ShareId, VolumeId};
+use holdfast_proto::types::{ClientGuid, FileKey, SessionId, ShareId, VolumeId};
 use holdfast_vfs::IoIssuer;
 use holdfast_vfs::{VfsError, VfsResult};
 use parking_lot::Mutex;
@@ -79,6 +81,7 @@ use crate::descriptors::DescriptorPool;
 use crate::faults::NodeFaultInjector;
 use crate::gate::IoGate;
 use crate::gate::StoragePermit;
+use crate::handover::Handovers;
 use crate::lock_holders::ClusterLockHolders;
 use crate::metrics::NodeMetrics;
 use crate::offload_tokens::TokenBudget;
@@ -123,6 +126,7 @@ pub struct Node {
     /// Whether this node serves clients.
     pub service: ServiceState,
     pub planned_stops: PlannedStops,
+    pub handovers: Handovers,
     /// Progress and results of the tests between hosts.
     pub coherence_status: CoherenceStatus,
     /// Whether this node reaches its volumes.
@@ -197,6 +201,7 @@ impl Node {
             syncs: Arc::default(),
             service: ServiceState::default(),
             planned_stops: PlannedStops::default(),
+            handovers: Handovers::default(),
             coherence_status: CoherenceStatus::default(),
             name_syncs: lost_names::NameSyncs::default(),
             cached_write_syncs: tokio::sync::Mutex::default(),
@@ -354,6 +359,11 @@ impl Node {
         self.next_volatile_id.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Keeps this node from giving out a FileId.Volatile that a session brings from another node.
+    fn reserve_volatile_id(&self, id: u64) {
+        self.next_volatile_id.fetch_max(id.saturating_add(1), Ordering::Relaxed);
+    }
+
     /// Returns the number of a transient open. Its upper part belongs to this incarnation, because a client may name the
     /// open at another node ([`session::open_alias`]).
     pub fn next_transient_number(&self) -> u64 {
@@ -397,6 +407,20 @@ impl Node {
         !self.service.is_draining() && self.storage_health.has_only_detached_volumes()
     }
 
+    /// Returns this node's delegations of some directories. One whose return takes long may be left.
+    async fn return_delegations_where(&self, includes: impl Fn(FileKey) -> bool) {
+        let state = self.cluster.state();
+        let own = state.delegations().filter(|(dir, delegation)| {
+            includes(*dir) && delegation.holder == self.cluster.incarnation()
+        });
+        let directories: Vec<FileKey> = own.map(|(dir, _)| dir).collect();
+        drop(state);
+        let returns = directories.into_iter().map(|dir| self.cluster.return_delegation(dir));
+        if let Some(error) = join_all(returns).await.into_iter().find_map(Result::err) {
+            tracing::debug!(%error, "a delegation is not returned yet");
+        }
+    }
+
     /// The moving volume with which a floating address moves.
     fn volume_followed_by(&self, address: IpAddr) -> Option<VolumeId> {
         let state = self.cluster.state();
@@ -417,7 +441,7 @@ impl Node {
         let refusal = if connections.len() >= limits::CONNECTIONS_MAX {
             Some(ConnectionLimitError::Connections)
         } else {
-            (!self.descriptors.has_room_for_connection())
+            (!self.descriptors.has_room_for_connections(1))
                 .then_some(ConnectionLimitError::Descriptors)
         };
         if let Some(refusal) = refusal {
@@ -447,11 +471,14 @@ impl Node {
         self.connections.lock().values().filter(|c| !c.is_closed()).cloned().collect()
     }
 
-    /// The connections that came through an address of this node and whose sessions have not ended.
+    /// The connections that came through an address of this node and whose sessions have not ended, except for those that
+    /// are leaving or arriving in a handover.
     pub fn connections_through(&self, address: IpAddr) -> Vec<Arc<Connection>> {
         let connections = self.connections.lock();
         let through = |connection: &&Arc<Connection>| {
             connection.path.is_some_and(|path| path.address == address)
+                && !connection.transit.is_leaving()
+                && !connection.transit.is_pause_requested()
         };
         connections.values().filter(through).cloned().collect()
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, NodeIncarnation};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::shared_ticks;
@@ -12,9 +12,8 @@ pub use holdfast_keeper::moving_volumes::{MountOpener, VolumePorts};
 use holdfast_keeper::ports::{self, Clients, Log, Runtime, Storage};
 use holdfast_keeper::response_hold::ResponseHold;
 use holdfast_keeper::storage_health::StorageHealth;
-use holdfast_proto::types::{FileKey, VolumeId};
+use holdfast_proto::types::VolumeId;
 use holdfast_vfs::{ProbeDepth, Vfs, VfsError, VfsResult};
-use tracing::debug;
 
 use crate::Node;
 use crate::planned_stop::StopScope;
@@ -142,7 +141,7 @@ impl Clients for Node {
     }
 
     fn is_draining(&self) -> bool {
-        self.service.is_draining()
+        self.service.is_draining() && !self.handovers.is_receiving()
     }
 
     fn are_volume_clients_at_rest(self: &Arc<Node>, volume: VolumeId) -> bool {
@@ -158,15 +157,6 @@ impl Clients for Node {
     }
 
     async fn return_delegations(&self, volume: VolumeId) {
-        let state = self.cluster.state();
-        let own = state.delegations().filter(|(dir, delegation)| {
-            dir.volume == volume && delegation.holder == self.cluster.incarnation()
-        });
-        let directories: Vec<FileKey> = own.map(|(dir, _)| dir).collect();
-        drop(state);
-        let returns = directories.into_iter().map(|dir| self.cluster.return_delegation(dir));
-        if let Some(error) = join_all(returns).await.into_iter().find_map(Result::err) {
-            debug!(%error, "a delegation is not returned yet");
-        }
+        self.return_delegations_where(|dir| dir.volume == volume).await;
     }
 }

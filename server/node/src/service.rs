@@ -1,8 +1,8 @@
 //! Whether this node serves clients, as set by its administrator, and how it stops cleanly.
 //!
-//! A withdrawn node stays in the cluster and votes, but does not listen. Its clients' opens
-//! continue elsewhere, as after a lost connection. Each session is sealed, drained and ended in the
-//! log, so that no takeover has to wait for a fence.
+//! A withdrawn node stays in the cluster and votes, but does not listen. The opens of clients that it could not hand over
+//! continue elsewhere, as after a lost connection. Each such session is sealed, drained and ended in the log, so that no
+//! takeover has to wait for a fence.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::Node;
-use crate::planned_stop::StopScope;
+use crate::connection::StopScope;
 
 /// How often a waiting task checks the state of the service.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -155,6 +155,7 @@ pub async fn prepare_exit(node: &Arc<Node>, time_limit: Duration) {
 fn begin_drain(node: &Arc<Node>) {
     if !node.service.is_draining.swap(true, Ordering::AcqRel) {
         tracing::info!("draining this node");
+        node.handovers.reset_moved_count();
         task::spawn(drain(Arc::clone(node)));
     }
 }
@@ -164,9 +165,11 @@ async fn drain(node: Arc<Node>) {
     let service = &node.service;
     // The ends of the sessions need a leader that stays.
     node.cluster.transfer_leadership().await;
+    wait_while(|| node.handovers.is_receiving()).await;
     // Without a quorum the addresses cannot be released. They end with the node lease.
     let _ = timeout(ADDRESS_RELEASE_TIMEOUT, wait_while(|| has_settled_address(&node))).await;
     wait_while(|| service.is_draining() && !node.are_clients_at_rest(StopScope::Node)).await;
+    wait_while(|| service.is_draining() && node.handovers.is_sending()).await;
     // Clients must lose their address before their connection, or they would connect here again.
     let _ = timeout(ADDRESS_RELEASE_TIMEOUT, wait_while(|| !node.addresses.is_empty())).await;
     if service.is_draining() && node.are_clients_at_rest(StopScope::Node) {

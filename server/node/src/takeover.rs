@@ -115,8 +115,7 @@ pub fn resume_unattended(node: &Node) {
 }
 
 fn own_takeovers(node: &Node, state: &ClusterState) -> impl Iterator<Item = Arc<Session>> {
-    let own = state.takeovers().filter(|id| id.prefix() == node.cluster.session_prefix());
-    own.filter_map(|id| node.sessions.get(id))
+    state.takeovers().filter_map(|id| node.sessions.get(id))
 }
 
 /// Ends takeovers that are contended or idle, as long as the incarnation lasts.

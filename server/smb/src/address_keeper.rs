@@ -7,7 +7,7 @@
 
 mod moved_clients;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use holdfast_cluster::state::{AddressDestination, ClusterState};
 use holdfast_cluster::task;
 use holdfast_host::addresses::{ADDRESS_LIFETIME, FloatingAddressPort};
 use holdfast_node::Node;
+use holdfast_node::handover::AddressDemand;
 use holdfast_node::planned_stop::StopScope;
 use holdfast_node::request::submit::submit_until_decided;
 use tokio::sync::watch;
@@ -252,7 +253,8 @@ impl AddressKeeper {
         }
         let incarnation = self.node.cluster.incarnation();
         let service = &self.node.service;
-        let is_stopping = service.is_draining() || self.stop.is_raised();
+        let is_draining = service.is_draining() && !self.node.handovers.is_receiving();
+        let is_stopping = is_draining || self.stop.is_raised();
         let serves = service.is_listening() && !self.node.rejects_clients() && !is_stopping;
         let eligible = serves && now >= self.failed_until;
         if eligible != state.addresses().is_eligible(incarnation) {
@@ -372,7 +374,10 @@ impl AddressKeeper {
             self.held.contains_key(&address) && now >= self.failed_until && !self.stop.is_raised();
         !is_served
             || self.leaving_since.contains_key(&address)
-            || self.node.are_clients_at_rest(StopScope::Address(address))
+            || match self.node.handovers.demand_for(address) {
+                Some(demand) => demand == AddressDemand::RemoveWithoutRelease,
+                None => self.node.are_clients_at_rest(StopScope::Address(address)),
+            }
     }
 
     /// Releases an address: removes it from the interface, waits for the sessions of its
@@ -383,7 +388,9 @@ impl AddressKeeper {
         let since = *self.leaving_since.entry(address).or_insert(now);
         let connections = self.node.connections_through(address);
         let is_held = self.held.contains_key(&address);
-        if is_held && self.has_next_holder(state, address) {
+        let is_handed_over =
+            self.node.handovers.demand_for(address) == Some(AddressDemand::RemoveWithoutRelease);
+        if is_held && (is_handed_over || self.has_next_holder(state, address)) {
             self.drop_address(address, "it moves to another node");
             let moved = MovedClients {
                 port: Arc::clone(&self.port),
@@ -401,8 +408,8 @@ impl AddressKeeper {
         if self.held.contains_key(&address) {
             self.drop_address(address, "it leaves this node");
         }
-        // An address that is still on the interface must not get another holder.
-        if !self.held.contains_key(&address) {
+        // An address that is still on the interface must not get another holder, nor one that lacks its sockets.
+        if !self.held.contains_key(&address) && !is_handed_over {
             self.submit_in_background(
                 Some(address),
                 Command::Cluster(ClusterCommand::ReleaseAddress { incarnation, address }),
@@ -494,10 +501,6 @@ impl AddressKeeper {
             match TICKLE_AT.get(held.tickle_rounds_sent) {
                 Some(at) if now >= held.added_at + *at => {
                     held.tickle_rounds_sent += 1;
-                    info!(
-                        %address, clients = record.stale_connections.len(),
-                        "resetting the earlier connections of clients through a floating address"
-                    );
                     due.extend(record.stale_connections.iter());
                 }
                 Some(_) => {}
@@ -508,6 +511,19 @@ impl AddressKeeper {
             self.submit_in_background(
                 Some(address),
                 Command::Cluster(ClusterCommand::ConnectionsReset { incarnation, address }),
+            );
+        }
+        if !due.is_empty() {
+            // These were handed over.
+            let connections = self.node.connections();
+            let served =
+                BTreeSet::from_iter(connections.iter().filter_map(|connection| connection.path));
+            due.retain(|path| !served.contains(path));
+        }
+        if !due.is_empty() {
+            info!(
+                clients = due.len(),
+                "resetting the earlier connections of clients through a floating address"
             );
         }
         tickle(&*self.port, &due).await;

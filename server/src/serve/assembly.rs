@@ -50,6 +50,7 @@ use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::{space_monitor, storage_monitor};
 use holdfast_proto::types::{Guid, NodeId};
 use holdfast_smb::incarnation::{LEAVE_TIMEOUT, ServingIncarnation, leave};
+use holdfast_smb::transport::TcpTransport;
 use holdfast_smb::transport::quic::QuicService;
 use holdfast_smb::witness::WitnessService;
 use tokio::task::JoinSet;
@@ -309,6 +310,9 @@ impl JoinedProcess<'_> {
         let listen_addresses = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
         node.addresses.set_host(Arc::new(HostInterfaces), listen_addresses);
         node.addresses.set_forwarding(self.config.forwarding.clone());
+        if let Some(mover) = holdfast_host::sockets::mover_for(self.config) {
+            node.handovers.enable(mover, Box::new(TcpTransport));
+        }
         let report = trouble_report(
             self.config.clone(),
             self.raft_node.clone(),

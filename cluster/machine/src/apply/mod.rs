@@ -251,6 +251,9 @@ impl<'a> StateTransition<'a> {
                 self.end_takeover(reclaimed, unclaimed)
             }
             Command::RecordSyncs { stable, lost } => self.record_syncs(stable, lost),
+            Command::SuspendSessions { sessions } => self.suspend_sessions(sessions),
+            Command::MoveSessions { sessions, to } => self.move_sessions(sessions, *to),
+            Command::ResumeWait { wait, place } => self.resume_wait(*wait, *place),
             Command::AfterSteps { intents, duties, command } => {
                 self.after_steps(intents, duties, command)
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
+use crate::require;
 use crate::state::{FileState, WaitNumber, WaitingRequest, limits};
 
 impl StateTransition<'_> {
@@ -95,6 +96,19 @@ impl StateTransition<'_> {
             WaitTarget::Name(_) => {}
         }
         Some(wait)
+    }
+
+    /// Moves a request that waits for a file forward to `place`, if no other request has that.
+    pub(super) fn resume_wait(&mut self, submit: SubmitId, place: WaitNumber) -> CommandResult {
+        require!(submitter_of(submit) == self.submitter(), CommandRefusal::InvalidParameter);
+        let waits_for_file =
+            self.state.wait(submit).is_some_and(|wait| matches!(wait.target, WaitTarget::File(_)));
+        let is_free = waits_for_file && !self.state.waits.contains_key(&place);
+        let number = self.state.wait_number(submit).filter(|number| is_free && place < *number);
+        if let Some(wait) = number.and_then(|number| self.remove_wait(number)) {
+            self.link_wait(place, wait);
+        }
+        Ok(Outcome::Done)
     }
 
     /// Makes a waiting request wait for something else.

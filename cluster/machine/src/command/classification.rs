@@ -99,6 +99,9 @@ impl Command {
             | Command::ReleaseOpen { .. }
             | Command::EndTakeover { .. }
             | Command::RecordSyncs { .. }
+            | Command::SuspendSessions { .. }
+            | Command::MoveSessions { .. }
+            | Command::ResumeWait { .. }
             | Command::CloseOpen { .. }
             | Command::CloseDisconnected { .. }
             | Command::ReportChanges { .. }

@@ -21,6 +21,7 @@ pub use entry::{
     command_size, decode_entry, decode_entry_with_reports, encode_entry, encode_entry_with_reports,
 };
 pub use snapshot::{decode_snapshot, encode_snapshot};
+pub use value::ProtobufCodec;
 
 /// The version of entries that this code writes, and the newest that it reads.
 pub const ENTRY_FORMAT: u32 = 1;
@@ -42,4 +43,12 @@ pub enum EncodingError {
     UnknownFields,
     #[error("the state that it describes does not hold together: {0}")]
     Inconsistent(String),
+}
+
+/// Decodes a message that must be there.
+pub fn required<T: ProtobufCodec>(
+    pb: Option<T::Pb>,
+    name: &'static str,
+) -> Result<T, EncodingError> {
+    T::from_pb(pb.ok_or(EncodingError::Missing(name))?)
 }

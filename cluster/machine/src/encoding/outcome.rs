@@ -2,9 +2,9 @@
 
 use holdfast_proto::pb::snapshot as pb;
 
-use super::EncodingError;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
+use super::{EncodingError, required};
 use crate::outcome::RecycleRequest;
 use crate::outcome::{
     BrokenLease, CommandRefusal, Duty, DutyKind, GrantBarrier, LeaseGrant, OpenGrant, Outcome,
@@ -105,10 +105,6 @@ fn encode_list<T: ProtobufCodec>(items: &[T]) -> Vec<T::Pb> {
 
 fn decode_list<T: ProtobufCodec>(items: Vec<T::Pb>) -> Result<Vec<T>, EncodingError> {
     items.into_iter().map(T::from_pb).collect()
-}
-
-fn required<T: ProtobufCodec>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
-    T::from_pb(item.ok_or(EncodingError::Missing(what))?)
 }
 
 impl ProtobufCodec for Outcome {

@@ -13,7 +13,7 @@ use prost::Message;
 use super::file::{OpenInterner, file_from_pb, file_to_pb};
 use super::record::record;
 use super::value::ProtobufCodec;
-use super::{EncodingError, SNAPSHOT_FORMAT};
+use super::{EncodingError, SNAPSHOT_FORMAT, required};
 use crate::command::{IntentId, MachineAccount, NodeIncarnation};
 use crate::log_time::LogTime;
 use crate::outcome::Outcome;
@@ -54,13 +54,6 @@ record!(LostIncarnation => pb::LostIncarnation { incarnation: msg, was_fenced: b
 record!(NameKey => pb::NameKey { parent: msg, name: bare });
 record!(NameChangeHistory => pb::NameChangeHistory { count: bare, latest: map, added: map });
 record!(DutyRecord => pb::DutyRecord { owner: msg, duty: msg, session: opt });
-
-pub(super) fn required<T: ProtobufCodec>(
-    item: Option<T::Pb>,
-    what: &'static str,
-) -> Result<T, EncodingError> {
-    T::from_pb(item.ok_or(EncodingError::Missing(what))?)
-}
 
 impl ProtobufCodec for NodeStatus {
     type Pb = pb::NodeStatus;
@@ -148,6 +141,8 @@ impl ProtobufCodec for (SessionId, SessionRecord) {
             dialect: session.dialect.to_pb(),
             path: session.path.as_ref().map(ProtobufCodec::to_pb),
             domain_sid: session.domain_sid.as_ref().map(ProtobufCodec::to_pb),
+            moves: session.moves,
+            is_suspended: session.is_suspended,
         }
     }
     fn from_pb(pb: pb::Session) -> Result<(SessionId, SessionRecord), EncodingError> {
@@ -158,6 +153,8 @@ impl ProtobufCodec for (SessionId, SessionRecord) {
             dialect: ProtobufCodec::from_pb(pb.dialect)?,
             path: pb.path.map(ProtobufCodec::from_pb).transpose()?,
             domain_sid: pb.domain_sid.map(ProtobufCodec::from_pb).transpose()?,
+            moves: pb.moves,
+            is_suspended: pb.is_suspended,
         };
         Ok((ProtobufCodec::from_pb(pb.id)?, session))
     }

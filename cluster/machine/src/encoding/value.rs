@@ -17,7 +17,7 @@ use crate::log_time::LogTime;
 use crate::state::WaitNumber;
 
 /// A type with a protobuf encoding.
-pub(super) trait ProtobufCodec: Sized {
+pub trait ProtobufCodec: Sized {
     type Pb;
     fn to_pb(&self) -> Self::Pb;
     fn from_pb(pb: Self::Pb) -> Result<Self, EncodingError>;

@@ -3,7 +3,7 @@
 use holdfast_proto::pb::snapshot as pb;
 
 use super::EncodingError;
-use super::snapshot::required;
+use super::required;
 use super::value::ProtobufCodec;
 use crate::state::{Guard, GuardAccess, GuardMode, NameDigest, WaitTarget};
 

@@ -181,6 +181,7 @@ impl ClusterState {
             Command::WatchTree { open } => {
                 self.legacy_delegations_in_watch(open.open).find(conflicts)
             }
+            Command::MoveSessions { sessions, to } => self.delegation_against_move(sessions, *to),
             Command::Cluster(command) => self.delegation_under_removed_share(command),
             _ => None,
         }

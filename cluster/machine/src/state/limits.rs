@@ -57,6 +57,10 @@ pub const DELEGATION_SCAN_ITEMS: usize = 4_096;
 pub const RECORDED_FILES: usize = 1_024;
 /// Opens of a lost node after which one entry ends no further session.
 pub const LOST_OPENS_PER_ENTRY: usize = 1_024;
+/// Sessions in one entry of a handover.
+pub const HANDOVER_SESSIONS: usize = 256;
+/// Handovers of one session. A nonce has three bytes for their number.
+pub const SESSION_MOVES: u32 = (1 << 24) - 1;
 /// Opens in one entry of a takeover.
 pub const TAKEOVER_OPENS: usize = 256;
 /// Opens whose syncs one entry records.

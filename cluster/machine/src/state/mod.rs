@@ -13,6 +13,7 @@ mod delegated_step;
 mod delegation;
 mod file_state;
 mod guards;
+mod handover;
 mod indexes;
 mod intent;
 mod invariants;

@@ -105,14 +105,21 @@ impl ClusterState {
     /// The volumes on which an incarnation has opens, intents, duties or delegations. It can change no other volume,
     /// because every change needs one of these.
     pub fn volumes_used_by(&self, incarnation: NodeIncarnation) -> BTreeSet<VolumeId> {
-        let intents = self.intents().filter(|(_, intent)| intent.owner == incarnation);
-        let duties = self.duties().filter(|record| record.owner == incarnation);
-        self.node_opens_by_volume(incarnation)
-            .map(|(volume, _)| volume)
-            .chain(intents.map(|(_, intent)| intent.volume()))
+        let with_opens = self.node_opens_by_volume(incarnation).map(|(volume, _)| volume);
+        with_opens.chain(self.volumes_changed_by(incarnation)).collect()
+    }
+
+    /// The volumes on which an incarnation has intents, duties or delegations.
+    pub(super) fn volumes_changed_by(
+        &self,
+        incarnation: NodeIncarnation,
+    ) -> impl Iterator<Item = VolumeId> {
+        let intents = self.intents().filter(move |(_, intent)| intent.owner == incarnation);
+        let duties = self.duties().filter(move |record| record.owner == incarnation);
+        intents
+            .map(|(_, intent)| intent.volume())
             .chain(duties.map(|record| record.file().volume))
             .chain(self.volumes_delegated_to(incarnation))
-            .collect()
     }
 
     /// The volumes that the incarnation uses and that would still be unfenced after `proof`. Empty: the proof ends the

@@ -8,7 +8,7 @@ use crate::command::{ClientPath, NodeIncarnation};
 /// A session that logged on.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SessionRecord {
-    /// The incarnation that serves the session. A session never moves to another one.
+    /// The incarnation that serves the session. Only a handover changes it.
     pub incarnation: NodeIncarnation,
     pub user: String,
     pub client_guid: ClientGuid,
@@ -17,4 +17,8 @@ pub struct SessionRecord {
     pub path: Option<ClientPath>,
     /// The SID of a domain user. None: a user of the cluster.
     pub domain_sid: Option<Sid>,
+    /// The number of handovers. It is part of the server's nonces, so that no two nodes use the same one.
+    pub moves: u32,
+    /// The session's node has sealed and synced its opens for a handover, and will never serve it again.
+    pub is_suspended: bool,
 }

@@ -136,6 +136,7 @@ impl FootprintBuilder<'_> {
             Command::CloseOpens { opens, .. } => opens.iter().for_each(|open| self.add_open(*open)),
             Command::ReportChanges { opens } => opens.iter().for_each(|it| self.add_open(it.open.open)),
             Command::EndSession { session, .. } => self.add_session(*session),
+            Command::SuspendSessions { sessions } => sessions.iter().for_each(|session| self.add_session(*session)),
             Command::BreakSent { client_guid, key, .. }
             | Command::WithdrawLease { client_guid, key, .. } => self.add_lease(*client_guid, *key),
             Command::AckLeaseBreak { client_guid, key, .. } => {
@@ -146,12 +147,14 @@ impl FootprintBuilder<'_> {
             Command::FailCreate { .. }
             | Command::EndDuty { .. }
             | Command::CancelWait { .. }
+            | Command::ResumeWait { .. }
             // These commands concern only opens that are in the log.
             | Command::EndLostSessions { .. }
             | Command::AdoptCreateGuid { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. }
             | Command::RecordSyncs { .. }
+            | Command::MoveSessions { .. }
             // These commands refer to no file.
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }

@@ -6,7 +6,7 @@ use holdfast_proto::types::{FileKey, Guid, OpenId, SessionId, VolumeId};
 
 use super::pb;
 use crate::command::{LeaseName, OpenRef};
-use crate::peer::{EXAMINE_BYTES_MAX, PeerReply, PeerRequest};
+use crate::peer::{EXAMINE_BYTES_MAX, PeerReply, PeerRequest, SecretBytes};
 use crate::raft::messages::MalformedMessage;
 
 /// How long a request may take if its sender does not say how long it waits.
@@ -54,6 +54,7 @@ pub fn encode_request(from_incarnation: u64, timeout: Duration, request: &PeerRe
         PeerRequest::RecallClaim { file } => Question::RecallClaim(encode_file_key(*file)),
         PeerRequest::RecallSubtree { top } => Question::RecallSubtree(encode_file_key(*top)),
         PeerRequest::Examine(question) => Question::Examine(question.clone()),
+        PeerRequest::Handover(step) => Question::Handover(step.0.clone()),
     };
     let within_millis = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     pb::Ask { from_incarnation, question: Some(question), within_millis, asked_by: 0 }
@@ -108,6 +109,7 @@ pub fn decode_request(ask: pb::Ask) -> Result<PeerRequest, MalformedMessage> {
             return Err(MalformedMessage("examination"));
         }
         Question::Examine(question) => PeerRequest::Examine(question),
+        Question::Handover(step) => PeerRequest::Handover(SecretBytes(step)),
     })
 }
 
@@ -202,6 +204,7 @@ mod tests {
             PeerRequest::RecallClaim { file: FileKey { volume: VolumeId(1), file: 7 } },
             PeerRequest::RecallSubtree { top: FileKey { volume: VolumeId(1), file: 8 } },
             PeerRequest::Examine(Bytes::from_static(b"a step")),
+            PeerRequest::Handover(SecretBytes(Bytes::from_static(b"keys"))),
         ];
         for question in requests {
             assert_eq!(

@@ -59,7 +59,7 @@ pub async fn send(
     }
 }
 
-/// Sends a request to a node only directly, because the reply is about the path to it.
+/// Sends a request to a node only directly, because the reply is about the path to it, or the request is secret.
 ///
 /// # Errors
 /// No reply came in time.

@@ -103,7 +103,7 @@ pub struct DevArguments {
     /// Let one node serve the volume at a time, as with DRBD or a shared disk. The others are standbys
     #[arg(long)]
     moving_volume: bool,
-    /// How long a drain or restart waits for a client that cannot reconnect; 20s unless given. With 0 it cuts that client off
+    /// Close connections at a drain or restart, instead of handing them over. Waits this long for a client that cannot reconnect
     #[arg(long, value_name = "TIME", value_parser = parse_drain_grace)]
     drain_grace: Option<Duration>,
     /// Fence nodes by this program and its arguments instead of SIGKILL (see `holdfast config check

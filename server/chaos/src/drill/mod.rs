@@ -1,12 +1,13 @@
 //! `holdfast drill`: fences a node of a running cluster while a client writes through it.
 
 mod fence_probe;
+mod planned_stop;
 mod port_probe;
 mod route;
 mod setbacks;
 mod target;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -52,20 +53,25 @@ pub const LONG_ABOUT: &str = "Test a failover of this cluster with its real fenc
     unless the fence stops those writes. The client uses a floating address if there is one, and other nodes test whether \
     this host accepts clients.\n\n\
     With a moving volume, run the command on a standby. It then fences the volume's owner.\n\n\
+    With --planned, the node is drained and resumed instead. The client writes through a floating address of that \
+    node, and the drill fails unless its connection moves to another node unbroken.\n\n\
     The command first lists the clients that it will disturb, and asks. It uses a share, a user and a directory of its \
     own, and removes them afterwards.\n\n\
     The blackout of a real failure differs, because the cluster first has to notice it.";
 
 pub const AFTER_HELP: &str = "Exit status:\n  \
     0  nothing was lost\n  \
-    1  the fence or the failover did not work, something was lost, or the drill's share could not be removed\n  \
-    2  no node was fenced";
+    1  the fence, the failover or the handover did not work, something was lost, or the drill's share could not be removed\n  \
+    2  no node was fenced or drained";
 
 #[derive(Args)]
 pub struct DrillArguments {
     /// Number of the node to fence [default: the other node with the fewest sessions, and not the leader if possible]
     #[arg(value_name = "NODE", value_parser = parse_node_id)]
     number: Option<u64>,
+    /// Test a planned stop instead of a failure: drain the node, and check that a client's connection moves
+    #[arg(long)]
+    planned: bool,
     /// Do not ask. This confirms that the node may be fenced, and its clients disconnected
     #[arg(long)]
     yes: bool,
@@ -97,7 +103,11 @@ struct Probes {
 
 /// Runs the command, and returns an exit status of [`AFTER_HELP`].
 pub fn run(arguments: &DrillArguments) -> ExitCode {
-    block_on(async { Drill::confirm(arguments).await?.run().await }).unwrap_or_else(|error| {
+    let drill = async {
+        let drill = Drill::confirm(arguments).await?;
+        if arguments.planned { drill.run_planned().await } else { drill.run().await }
+    };
+    block_on(drill).unwrap_or_else(|error| {
         eprintln!("holdfast: {error}");
         ExitCode::from(EXIT_NOT_RUN)
     })
@@ -110,7 +120,8 @@ impl Drill {
         let status = admin.status().await?;
         let drilled = target::moving_volume(&status, arguments.number);
         let (moving_volume, owner) = drilled.map(|it| (it.volume, it.owner)).unzip();
-        let target = target::choose(&status, arguments.number.or(owner))?.clone();
+        let holder = arguments.planned.then(|| target::address_holder(&status)).flatten();
+        let target = target::choose(&status, arguments.number.or(owner).or(holder))?.clone();
         let timeline = Arc::new(RoundTimeline::new());
         let directory = arguments.node.data_directory()?;
         let cluster =
@@ -119,8 +130,21 @@ impl Drill {
         let addresses = cluster.injector().nodes.addresses();
         let route = ClientRoute::choose(&status, addresses, target.id, moving_volume);
         let route = route.context("the node has stopped serving clients meanwhile")?;
-        print!("{}", target::describe_disturbance(&status, &target, &admin.sessions().await?));
-        confirm(&format!("Fence node {}?", target.id), arguments.yes)?;
+        let node = target.id;
+        if !arguments.planned {
+            print!("{}", target::describe_disturbance(&status, &target, &admin.sessions().await?));
+            confirm(&format!("Fence node {node}?"), arguments.yes)?;
+        } else if route.floating == Some(route.entry) {
+            println!(
+                "The drill drains node {node}, as `holdfast node drain` does, and resumes it."
+            );
+            confirm(&format!("Drain node {node}?"), arguments.yes)?;
+        } else {
+            bail!(
+                "only connections to a floating address move, and node {node} has none. Run the drill on another \
+                 host than the holder's: `holdfast address list` shows it"
+            );
+        }
         Ok(Drill {
             cluster,
             admin,
@@ -143,18 +167,10 @@ impl Drill {
         });
         let mut probes = match started.await {
             Ok(probes) => probes,
-            Err(error) => {
-                return Err(match self.cluster.clean_up_without_healing(&mut signals).await {
-                    Ok(()) => error,
-                    Err(cleanup_error) => anyhow!("{error}\n{cleanup_error}"),
-                });
-            }
+            Err(error) => return Err(self.give_up(error, &mut signals).await),
         };
         let verdict = unless_stopped(&mut signals, self.run_and_explain(&mut probes)).await;
-        match &verdict {
-            Ok(summary) => println!("PASSED: {summary}"),
-            Err(error) => println!("FAILED: {error}"),
-        }
+        let has_passed = print_verdict(verdict);
         drop(probes.writer);
         if let Some(test) = probes.fence
             && let Err(error) = unless_stopped(&mut signals, test.stop()).await
@@ -165,18 +181,31 @@ impl Drill {
         if let Err(error) = &cleaned {
             eprintln!("holdfast: {error}");
         }
-        if verdict.is_ok() {
+        if has_passed {
             self.report_return(&mut signals).await;
         }
-        Ok(if verdict.is_ok() && cleaned.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if has_passed && cleaned.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    /// Cleans up after a preparation that has failed with `error`.
+    async fn give_up(&mut self, error: anyhow::Error, signals: &mut StopSignals) -> anyhow::Error {
+        match self.cluster.clean_up_without_healing(signals).await {
+            Ok(()) => error,
+            Err(cleanup_error) => anyhow!("{error}\n{cleanup_error}"),
+        }
+    }
+
+    /// Returns the directory of the drill's share. A moving volume has none on this host.
+    async fn prepare_share(&mut self) -> anyhow::Result<Option<PathBuf>> {
+        self.cluster.prepare().await?;
+        Ok(match self.baseline.moving_volume {
+            Some(_) => self.cluster.share().share_volume_root().await.map(|()| None)?,
+            None => Some(self.cluster.share().reset().await?),
+        })
     }
 
     async fn start_probes(&mut self) -> anyhow::Result<Probes> {
-        self.cluster.prepare().await?;
-        let directory = match self.baseline.moving_volume {
-            Some(_) => self.cluster.share().share_volume_root().await.map(|()| None)?,
-            None => Some(self.cluster.share().reset().await?),
-        };
+        let directory = self.prepare_share().await?;
         let status = &self.baseline.status;
         let mut addresses = vec![self.route.entry, self.route.target_address];
         addresses.dedup();
@@ -280,6 +309,15 @@ impl Drill {
             ),
         }
     }
+}
+
+/// True if the drill has passed.
+fn print_verdict(verdict: anyhow::Result<String>) -> bool {
+    match &verdict {
+        Ok(summary) => println!("PASSED: {summary}"),
+        Err(error) => println!("FAILED: {error}"),
+    }
+    verdict.is_ok()
 }
 
 async fn unless_stopped<T>(

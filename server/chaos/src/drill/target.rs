@@ -24,6 +24,12 @@ pub fn moving_volume(
     })
 }
 
+/// Another node than this one that has a floating address.
+pub fn address_holder(status: &pb::StatusReply) -> Option<u64> {
+    let mut holders = status.addresses.iter().map(|address| address.node);
+    holders.find(|node| *node != 0 && *node != status.node)
+}
+
 /// The node with the number `requested`, or else the one whose loss disturbs the fewest clients. That of the leader disturbs all.
 ///
 /// # Errors

@@ -266,6 +266,7 @@ impl ClusterLayout {
             data_directory: self.data_directory(node).path().to_owned(),
             smb_listen: vec![self.address(node)],
             forwarding: Forwarding { proxies: vec![PROXY_IP.into()], ..Forwarding::default() },
+            handover: self.settings.drain_grace.is_none(),
             quic: None,
             address_interface: None,
             metrics: None,

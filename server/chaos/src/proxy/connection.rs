@@ -98,7 +98,8 @@ struct ConnectionState {
 /// A connection of the command to a node.
 pub struct ProxyConnection {
     shared: Arc<ProxyState>,
-    node: NodeId,
+    /// The node that has accepted the connection, which may have handed it over since.
+    first_node: NodeId,
     /// Number of the connection.
     id: u64,
     state: Mutex<ConnectionState>,
@@ -116,7 +117,7 @@ impl ProxyConnection {
             slow_until: None,
         };
         shared.observer.lock().on_connect();
-        ProxyConnection { shared, node, id, state: Mutex::new(state) }
+        ProxyConnection { shared, first_node: node, id, state: Mutex::new(state) }
     }
 
     /// Passes frames on until one side closes the connection, or a fault does. Returns false if the client has closed it.
@@ -307,7 +308,7 @@ impl ProxyConnection {
         }
         for mut scheduled in triggered {
             let fault = scheduled.fault;
-            let mut node = self.node;
+            let mut node = self.serving_node(fault, part.header.session_id).await;
             if fault.has_target() {
                 node = self.shared.cluster.resolve_target(scheduled.target, node).await;
                 scheduled.target = FaultTarget::Node(node);
@@ -318,29 +319,35 @@ impl ProxyConnection {
                 node,
             });
             self.shared.observer.lock().on_fault();
-            self.inject(&scheduled, &part.header).await?;
+            self.inject(&scheduled, &part.header, node).await?;
         }
         Ok(())
     }
 
-    /// Injects a fault that the message with this header has triggered.
+    /// Only a fault of a node is worth a question to the cluster.
+    async fn serving_node(&self, fault: Fault, session: SessionId) -> NodeId {
+        match fault.layer() {
+            FaultLayer::Node => {
+                self.shared.cluster.node_of(session).await.unwrap_or(self.first_node)
+            }
+            FaultLayer::Connection | FaultLayer::Response => self.first_node,
+        }
+    }
+
+    /// Injects a fault that the message with this header has triggered. `node` is its target, or serves the connection.
     async fn inject(
         &self,
         scheduled: &ScheduledFault,
         header: &Header,
+        node: NodeId,
     ) -> Result<(), ConnectionEnd> {
         let until = Instant::now() + scheduled.duration;
         if scheduled.fault.layer() == FaultLayer::Node {
-            let target = match scheduled.target {
-                FaultTarget::Node(node) => node,
-                FaultTarget::Serving | FaultTarget::Leader => self.node,
-            };
-            self.shared.redirect_from(target);
+            self.shared.redirect_from(node);
             // A separate task: the fault may close this connection, and must not be cancelled with
             // it.
             let cluster = Arc::clone(&self.shared.cluster);
             let scheduled = *scheduled;
-            let node = self.node;
             let injection = tokio::spawn(async move { cluster.inject(&scheduled, node).await });
             let hold =
                 if scheduled.fault.is_planned_stop() { PLANNED_STOP_HOLD } else { Duration::MAX };

@@ -142,8 +142,8 @@ fn format_untested_faults(rounds: &[RoundResult]) -> String {
         names.join(", ")
     );
     if faults.iter().any(|fault| fault.is_planned_stop()) {
-        text += "  A planned stop waits for a client that cannot reconnect. --drain-grace 0 ends that wait, and so does\n  \
-                 timers.drain_grace_ms = 0 in a running cluster.\n";
+        text += "  A planned stop hands the connection over, or waits for the client. --drain-grace 0 closes it at once, and so do\n  \
+                 smb.handover = false and timers.drain_grace_ms = 0 in a running cluster.\n";
     }
     text
 }

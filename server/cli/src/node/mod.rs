@@ -2,6 +2,7 @@
 
 pub mod members;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -45,9 +46,10 @@ pub enum NodeCommand {
     Fence(FenceArguments),
     /// Take a node out of service, to restart or repair it
     #[command(long_about = "Take a node out of service, to restart or repair it.\n\n\
-        The node hands over leadership, and waits up to 20 s (timers.drain_grace_ms) for clients that cannot reconnect to \
-        finish their open files. It then answers the running requests, stops listening, and closes the connections. Clients \
-        continue on other nodes. The command shows whom it waits for, and whom it has cut off.\n\n\
+        The connections at its floating addresses move to other nodes, and their clients notice only a short pause.\n\n\
+        Other clients reconnect. The node waits up to 20 s (timers.drain_grace_ms) for those that cannot to finish their \
+        open files. It then answers the running requests, stops listening, and closes the connections. The command shows \
+        whose connection does not move and why, whom it waits for, and whom it has cut off.\n\n\
         The node stays in the cluster and votes. It serves again after `holdfast node resume` or a restart. The \
         command warns if the cluster would lose its quorum when the node is stopped.\n\n\
         A node that ends because of SIGTERM is drained first.")]
@@ -197,13 +199,22 @@ pub async fn drain_until_done(
 ) -> CommandResult {
     let number = request.node;
     let mut on_quorum_risk = Some(on_quorum_risk);
+    let mut unmoved = BTreeSet::new();
     loop {
         let reply = client.drain_node(request).await?;
         request.has_begun = reply.has_begun;
         if let Some(warn) = on_quorum_risk.take_if(|_| !reply.warning.is_empty()) {
             warn(&reply.warning);
         }
+        for client in
+            reply.unmoved_clients.iter().filter(|client| unmoved.insert(client.to_string()))
+        {
+            eprintln!("not handed over: {}", printable(client));
+        }
         if reply.drained {
+            if reply.moved_connections > 0 {
+                println!("Handed over {}", pluralize(reply.moved_connections, "connection"));
+            }
             for client in &reply.cut_off_clients {
                 eprintln!("warning: cut off {}", printable(client));
             }

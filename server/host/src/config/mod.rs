@@ -72,6 +72,8 @@ pub struct NodeConfig {
     pub smb_listen: Vec<SocketAddr>,
     /// NAT and proxies in front of those addresses.
     pub forwarding: Forwarding,
+    /// Connections move to another node at a planned stop, instead of being closed.
+    pub handover: bool,
     /// SMB over QUIC. `None`: it is not offered.
     pub quic: Option<QuicSettings>,
     /// Address at which other nodes connect.
@@ -166,6 +168,9 @@ impl NodeConfig {
             text += &list_to_toml("listen", &self.smb_listen);
             text += &list_to_toml("public_addresses", &self.forwarding.public_addresses);
             text += &list_to_toml("proxies", &self.forwarding.proxies);
+            if !self.handover {
+                text += "handover = false\n";
+            }
         }
         text += &format!("\n[cluster]\nlisten = \"{}\"\n", self.peer_listen);
         if let Some(directory) = &self.certificates {
@@ -230,7 +235,7 @@ fn read_smb(smb: &ConfigSection<'_>, is_arbiter: bool) -> (Option<Vec<SocketAddr
         public_addresses: addresses("public_addresses"),
         proxies: addresses("proxies"),
     };
-    for key in ["listen", "public_addresses", "proxies"] {
+    for key in ["listen", "public_addresses", "proxies", "handover"] {
         if is_arbiter && !smb.is_absent(key) {
             smb.reject(key, "this node is an arbiter and takes no clients: leave the setting out");
         }
@@ -256,7 +261,9 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     cluster.reject_unknown_keys();
     let is_arbiter = id.is_some_and(|id| arbiters.contains(&id));
 
-    let (smb_listen, forwarding) = read_smb(&root.section("smb"), is_arbiter);
+    let smb = root.section("smb");
+    let handover = smb.optional("handover", |value| value.flag()).unwrap_or(true);
+    let (smb_listen, forwarding) = read_smb(&smb, is_arbiter);
 
     let mut fence = FenceSettings::read(&root.section("fence"));
     let VolumeSections { paths: volumes, snapshots, devices } =
@@ -287,6 +294,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
         data_directory: data_directory?,
         smb_listen: if is_arbiter { Vec::new() } else { smb_listen? },
         forwarding,
+        handover,
         quic: quic?.into_option(),
         peer_listen: peer_listen?,
         peers: peers?,

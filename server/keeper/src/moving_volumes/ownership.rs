@@ -299,7 +299,7 @@ impl<N: Node> VolumeKeeper<N> {
             node.disconnect_clients_of(id, "a volume that the client uses moves to another node");
             if !node.is_referenced(id) {
                 node.return_delegations(id).await;
-                let is_used = node.state().volumes_used_by(node.incarnation()).contains(&id);
+                let is_used = node.state().has_work_on(node.incarnation(), id);
                 // A refusal means that a duty has begun meanwhile.
                 if !is_used
                     && !matches!(
@@ -317,12 +317,13 @@ impl<N: Node> VolumeKeeper<N> {
         }
     }
 
-    /// True if the log gives this incarnation a floating address that follows the volume.
+    /// True if the log gives this incarnation a floating address that follows the volume, and that no handover needs.
     fn holds_address(&self) -> bool {
         let state = self.node.state();
-        state.addresses().iter().any(|(_, address)| {
-            address.holder == Some(self.node.incarnation())
-                && state.followed_volume(address) == Some(self.ports.id)
+        state.addresses().iter().any(|(address, record)| {
+            record.holder == Some(self.node.incarnation())
+                && state.followed_volume(record) == Some(self.ports.id)
+                && !state.has_suspended_sessions_at(address)
         })
     }
 

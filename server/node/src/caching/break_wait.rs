@@ -95,7 +95,7 @@ pub async fn wait_until_breaks_sent(node: &Node, index: u64, broken: &[BrokenLea
 
 /// Waits until the node that serves the client of a lease has sent its break, or cannot send it.
 async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
-    let Some(notifier) = lease.notifier else { return };
+    let Some(mut notifier) = lease.notifier else { return };
     let request = PeerRequest::AwaitBreakSent {
         client_guid: lease.client_guid,
         key: lease.key,
@@ -103,7 +103,17 @@ async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
         index,
     };
     let mut silence = PeerSilenceTracker::new(node, notifier);
-    while !cannot_notify(&node.cluster.state(), lease, notifier) {
+    let id = LeaseId { client_guid: lease.client_guid, key: lease.key };
+    loop {
+        let state = node.cluster.state();
+        if let Some(successor) = state.moved_break_notifier(id, notifier) {
+            notifier = successor;
+            silence = PeerSilenceTracker::new(node, notifier);
+        }
+        if cannot_notify(&state, id, notifier) {
+            break;
+        }
+        drop(state);
         // The notifier may be this node. Any reply but `Done` means that the client's socket does
         // not accept the notification yet.
         let description = "whether a lease break was sent";
@@ -118,8 +128,7 @@ async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
 
 /// True if the notifier need not be waited for: its incarnation has ended, or it is fenced from the
 /// volume of the lease's file.
-fn cannot_notify(state: &ClusterState, lease: &BrokenLease, notifier: NodeIncarnation) -> bool {
-    let id = LeaseId { client_guid: lease.client_guid, key: lease.key };
+fn cannot_notify(state: &ClusterState, id: LeaseId, notifier: NodeIncarnation) -> bool {
     let is_fenced_on_volume = |(file, _): (FileKey, _)| state.is_fenced_on(notifier, file.volume);
     state.has_ended(notifier) || state.lease(id).is_some_and(is_fenced_on_volume)
 }

@@ -232,7 +232,7 @@ impl BreakSender {
     }
 
     /// Waits until the log records that the notification of `epoch` was sent. Also returns when
-    /// there is nothing left to send, or when the client has no connection to this node.
+    /// there is nothing left to send, or when the client has no connection to this node and was not handed over.
     pub async fn wait_until_sent(
         &self,
         node: &Arc<Node>,
@@ -240,11 +240,19 @@ impl BreakSender {
         key: LeaseName,
         epoch: u16,
     ) {
+        let id = LeaseId { client_guid, key };
+        let own = node.cluster.incarnation();
         self.wait_until(node, || {
             is_recorded_as_sent(node, client_guid, key, epoch)
                 || node.connections_of(client_guid).is_empty()
+                    && node.cluster.state().moved_break_notifier(id, own).is_none()
         })
         .await;
+    }
+
+    /// True while a notification for the client is between its sending and its record.
+    pub(crate) fn has_unrecorded(&self, client: ClientGuid) -> bool {
+        self.unrecorded.lock().iter().any(|id| id.client_guid == client)
     }
 }
 

@@ -131,6 +131,13 @@ impl RequestIntake {
         !is_held
     }
 
+    /// Counts a frame that was suspended as running again. No hold applies, because the frame had begun.
+    pub fn resume_frame(&self) {
+        let mut state = self.state.lock();
+        state.running_frames += 1;
+        state.record_frame(FrameKind::Other);
+    }
+
     pub fn end_frame(&self, kind: FrameKind) {
         let mut state = self.state.lock();
         state.running_frames -= 1;
@@ -164,6 +171,13 @@ impl RequestIntake {
     pub fn end_brief_holds(&self) -> bool {
         let holds = &mut self.state.lock().holds;
         holds.extract_if(.., |reason, _| !matches!(reason, HoldReason::Stop(_))).count() > 0
+    }
+
+    pub(crate) fn end_holds_of_stops(&self) {
+        let holds = &mut self.state.lock().holds;
+        if holds.extract_if(.., |reason, _| matches!(reason, HoldReason::Stop(_))).count() > 0 {
+            self.hold_changed.notify_one();
+        }
     }
 
     /// Holds requests until `event`, but no longer than `time_limit`. The hold begins at the first poll.

@@ -11,11 +11,14 @@ mod signing_queue;
 pub mod small_messages;
 #[cfg(test)]
 mod tests;
+mod transfer;
+mod transit;
 mod unacked_timeout;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::{ClientPath, OpenRef};
@@ -39,6 +42,7 @@ pub use load::NodeLoad;
 pub use pending_auth::PendingAuth;
 pub use pending_request::PendingRequest;
 pub use signing_queue::SigningQueue;
+pub use transit::{DetachedStream, Entrance, StreamBuffers, SuspendedCompound, Transit};
 use unacked_timeout::UnackedTimeout;
 
 /// Maximum number of a connection's users that the log names.
@@ -48,6 +52,9 @@ const USERS_NAMED_MAX: usize = 3;
 const FRAMES_PER_WRITE_MAX: usize = if cfg!(madsim) { 1 } else { 16 };
 /// Maximum size of the frames in one write to the socket, if there are several.
 const BYTES_PER_WRITE_MAX: usize = 1 << 20;
+
+/// A Mac has finished its reconnect once it has been silent for this long.
+const RECONNECT_GAP_MAX: Duration = Duration::from_secs(3);
 
 /// Number of a connection, unique within one incarnation of the node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -119,6 +126,7 @@ pub struct Connection {
     is_recovering: AtomicBool,
     is_mac_reconnecting: AtomicBool,
     pub intake: RequestIntake,
+    pub transit: Transit,
     requests: Mutex<ActiveRequests>,
     load: Arc<NodeLoad>,
     outbox: Mutex<ConnectionOutbox>,
@@ -198,6 +206,7 @@ impl Connection {
             is_recovering: AtomicBool::new(false),
             is_mac_reconnecting: AtomicBool::new(false),
             intake: RequestIntake::default(),
+            transit: Transit::default(),
             requests: Mutex::default(),
             load,
             outbox: Mutex::default(),
@@ -231,6 +240,13 @@ impl Connection {
     /// True from the NEGOTIATE of a Mac's reconnect until the first request of one of its programs.
     pub fn is_mac_reconnecting(&self) -> bool {
         self.is_mac_reconnecting.load(Ordering::SeqCst)
+    }
+
+    /// True while a Mac that reconnects has not fallen silent.
+    pub(crate) fn is_reconnect_under_way(&self) -> bool {
+        let activity = self.intake.activity();
+        let is_active = activity.running_frames > 0 || activity.silence < RECONNECT_GAP_MAX;
+        is_active && self.is_mac_reconnecting()
     }
 
     /// True if the connection runs over QUIC.
@@ -310,7 +326,7 @@ impl Connection {
     pub fn enqueue(&self, frame: OutboundFrame) -> Result<(), ConnectionGone> {
         let full = {
             let mut outbox = self.outbox.lock();
-            if self.closed.is_raised() {
+            if self.closed.is_raised() || self.transit.is_detached() {
                 return Err(ConnectionGone);
             }
             let full = outbox.bytes + frame.len() > limits::OUTBOX_MAX;
@@ -328,16 +344,18 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for the next frames to write together, at least one; none once the connection is closed. Only the writer may
-    /// call this.
+    /// Waits for the next frames to write together, at least one. None once the connection is closed, or is detached and
+    /// has no frame left. Only the writer may call this.
     pub async fn next_frames(&self) -> Option<Vec<OutboundFrame>> {
         loop {
             if self.is_closed() {
                 return None;
             }
+            // Read first: no frame is queued afterwards.
+            let is_detached = self.transit.is_detached();
             let frames = self.outbox.lock().take_batch();
-            if !frames.is_empty() {
-                return Some(frames);
+            if !frames.is_empty() || is_detached {
+                return Some(frames).filter(|frames| !frames.is_empty());
             }
             self.queued.notified().await;
         }
@@ -360,7 +378,8 @@ impl Connection {
             let charges_max =
                 self.load.fair_share().unwrap_or(u32::MAX).min(limits::CHARGES_IN_FLIGHT_MAX);
             let may_start_request = self.requests.lock().sync_charges < charges_max;
-            if (outbox_has_capacity && may_start_request) || self.is_closed() {
+            let is_interrupted = self.is_closed() || self.transit.is_pause_requested();
+            if (outbox_has_capacity && may_start_request) || is_interrupted {
                 return;
             }
             self.capacity_freed.notified().await;
@@ -373,13 +392,18 @@ impl Connection {
         request: &mut InboundRequest,
     ) -> Result<Arc<PendingRequest>, ProtocolViolation> {
         self.core.lock().admit(request)?;
+        Ok(self.register_admitted_request(request))
+    }
+
+    /// Registers a request whose message ids were consumed before, maybe by another node.
+    pub fn register_admitted_request(&self, request: &InboundRequest) -> Arc<PendingRequest> {
         let pending = Arc::new(PendingRequest::new(request.charge()));
         let mut requests = self.requests.lock();
         requests.sync_charges += pending.charge;
         let load_charges = requests.load_charges + pending.charge;
         requests.set_load_charges(load_charges, &self.load);
         requests.pending.insert(request.header.message_id, pending.clone());
-        Ok(pending)
+        pending
     }
 
     /// Counts a request as asynchronous, before its interim response is sent. False if too many
@@ -422,6 +446,11 @@ impl Connection {
     /// The requests that wait for other clients, or for a change.
     pub(crate) fn waiting_requests(&self) -> Vec<Arc<PendingRequest>> {
         self.requests.lock().pending.values().filter(|it| it.is_waiting()).cloned().collect()
+    }
+
+    /// True if a frame is being carried out. Requests that wait for others do not count.
+    pub(crate) fn has_running_request(&self) -> bool {
+        self.intake.activity().running_frames > self.waiting_requests().len()
     }
 
     /// True while a frame is queued or is being written.
@@ -518,6 +547,14 @@ impl Connection {
         let sessions = self.sessions.lock();
         let names: BTreeSet<&str> = sessions.values().map(|c| c.session.user.as_str()).collect();
         names.into_iter().take(USERS_NAMED_MAX).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Names the client for administrators, with a remark in parentheses.
+    pub(crate) fn describe_with(&self, remark: impl std::fmt::Display) -> String {
+        match self.users() {
+            users if users.is_empty() => format!("{} ({remark})", self.peer),
+            users => format!("{users} at {} ({remark})", self.peer),
+        }
     }
 
     /// Logs that a request is refused, and why. Each kind is logged at info level once per

@@ -31,6 +31,10 @@ impl Connection {
         self.pending_auths.lock().insert(id, auth);
     }
 
+    pub(crate) fn has_pending_auth(&self) -> bool {
+        !self.pending_auths.lock().is_empty()
+    }
+
     /// Removes authentications whose next token will never come. Their client process was killed,
     /// while other processes still use the connection.
     pub fn expire_pending_auths(&self, now: Duration) {

@@ -1,7 +1,11 @@
 //! State of a request in progress: its interim response and its cancellation ([MS-SMB2] 3.3.4.2,
 //! 3.3.5.16).
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::state::WaitNumber;
+use parking_lot::Mutex;
 
 /// Shared by the handler, which may wait, and the dispatcher, which responds and cancels.
 #[derive(Debug)]
@@ -12,6 +16,11 @@ pub struct PendingRequest {
     interim_denied: OnceSignal,
     cancelled: OnceSignal,
     withdrawn: OnceSignal,
+    /// The dispatcher has kept the message, so that the request can be started again.
+    is_resumable: AtomicBool,
+    is_suspended: AtomicBool,
+    /// The place that the request had among those that wait in the log, while it has none.
+    former_place: Mutex<Option<WaitNumber>>,
     handled: OnceSignal,
     response_queued: OnceSignal,
 }
@@ -25,6 +34,9 @@ impl PendingRequest {
             interim_denied: OnceSignal::default(),
             cancelled: OnceSignal::default(),
             withdrawn: OnceSignal::default(),
+            is_resumable: AtomicBool::new(false),
+            is_suspended: AtomicBool::new(false),
+            former_place: Mutex::new(None),
             handled: OnceSignal::default(),
             response_queued: OnceSignal::default(),
         }
@@ -91,6 +103,34 @@ impl PendingRequest {
 
     pub fn is_withdrawn(&self) -> bool {
         self.withdrawn.is_raised()
+    }
+
+    pub fn mark_resumable(&self) {
+        self.is_resumable.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_resumable(&self) -> bool {
+        self.is_resumable.load(Ordering::SeqCst)
+    }
+
+    /// Cancels a resumable request for a handover, which starts it again.
+    pub(crate) fn suspend(&self) {
+        if self.is_resumable() && !self.is_cancelled() {
+            self.is_suspended.store(true, Ordering::SeqCst);
+            self.cancel();
+        }
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::SeqCst)
+    }
+
+    pub fn set_former_place(&self, place: Option<WaitNumber>) {
+        *self.former_place.lock() = place;
+    }
+
+    pub fn take_former_place(&self) -> Option<WaitNumber> {
+        self.former_place.lock().take()
     }
 
     /// True once the request was cancelled.

@@ -85,8 +85,8 @@ impl<F: Clone> DescriptorBudget<F> {
         self.limit.min(unused.max(self.headroom()))
     }
 
-    pub(super) fn has_room_for_connection(&self) -> bool {
-        self.connections + self.slots.len().max(self.headroom()) < self.shared_limit
+    pub(super) fn has_room_for_connections(&self, count: usize) -> bool {
+        self.connections + count + self.slots.len().max(self.headroom()) <= self.shared_limit
     }
 
     /// The open's descriptor, if it has one. This does not count as a use.
@@ -197,7 +197,7 @@ mod tests {
         let mut budget = DescriptorBudget::new(16);
         budget.shared_limit = 32;
         for number in 0..100 {
-            if budget.has_room_for_connection() {
+            if budget.has_room_for_connections(1) {
                 budget.connections += 1;
             }
             while budget.acquire(number) == Acquisition::Unavailable {

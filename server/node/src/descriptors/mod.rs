@@ -104,8 +104,8 @@ impl DescriptorPool {
         self.budget.lock().connections = connections;
     }
 
-    pub(crate) fn has_room_for_connection(&self) -> bool {
-        self.budget.lock().has_room_for_connection()
+    pub(crate) fn has_room_for_connections(&self, count: usize) -> bool {
+        self.budget.lock().has_room_for_connections(count)
     }
 
     fn guard(&self, number: u64, opened: Option<OpenedFile>) -> DescriptorGuard<'_> {
@@ -194,6 +194,12 @@ impl OpenDescriptor {
             unreported_changes: AtomicU32::new(0),
             report_is_queued: AtomicBool::new(false),
         }
+    }
+
+    /// Takes over what another node has recorded about the open, and has reported once.
+    pub(crate) fn restore_changes(&self, changes: CompletionFilter, is_listing_stale: bool) {
+        self.changes.store(changes.0, Ordering::Release);
+        self.listing_is_stale.store(is_listing_stale, Ordering::Release);
     }
 
     /// Records that the storage has changed the file's data, and whether the change is stable. Must

@@ -5,6 +5,8 @@
 
 use std::collections::VecDeque;
 
+use holdfast_proto::pb::handover as pb;
+
 use crate::limits;
 
 /// The longest distance from the oldest unused id to the newest granted one.
@@ -34,6 +36,28 @@ impl MessageWindow {
     pub fn new() -> MessageWindow {
         let used = VecDeque::from([false]);
         MessageWindow { lowest_unused: 0, used, available: 1, expects_skipped_ids: false }
+    }
+
+    /// The window that another node had. None if it is larger than any that is granted.
+    pub(super) fn restore(protocol: &pb::Protocol) -> Option<MessageWindow> {
+        let used = VecDeque::from(protocol.used_ids.clone());
+        protocol.lowest_unused_id.checked_add(used.len() as u64)?;
+        (used.len() <= SPAN_MAX + 1).then(|| MessageWindow {
+            lowest_unused: protocol.lowest_unused_id,
+            available: used.iter().filter(|is_used| !**is_used).count(),
+            used,
+            expects_skipped_ids: protocol.expects_skipped_ids,
+        })
+    }
+
+    /// A message that has only the fields of the window.
+    pub(super) fn to_pb(&self) -> pb::Protocol {
+        pb::Protocol {
+            lowest_unused_id: self.lowest_unused,
+            used_ids: self.used.iter().copied().collect(),
+            expects_skipped_ids: self.expects_skipped_ids,
+            ..pb::Protocol::default()
+        }
     }
 
     /// For a client that never uses an id that it has skipped, and would get no credits any more after `SPAN_MAX` further ids.

@@ -9,6 +9,7 @@ mod misuse;
 mod outbound;
 mod protocol_state;
 mod session_security;
+mod transfer;
 mod violation;
 
 pub use credits::MessageWindow;

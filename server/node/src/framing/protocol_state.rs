@@ -72,7 +72,7 @@ pub struct PreauthChain {
 }
 
 #[derive(Debug, Default)]
-enum NegotiateStage {
+pub(super) enum NegotiateStage {
     /// No message was received yet.
     #[default]
     Initial,
@@ -84,16 +84,16 @@ enum NegotiateStage {
 /// The wire state of one connection.
 #[derive(Debug, Default)]
 pub struct ProtocolState {
-    stage: NegotiateStage,
+    pub(super) stage: NegotiateStage,
     /// `None` in 3.1.1, where the hash chain protects the negotiation.
-    validation: Option<NegotiateValidation>,
-    window: MessageWindow,
+    pub(super) validation: Option<NegotiateValidation>,
+    pub(super) window: MessageWindow,
     /// Connection.PreauthIntegrityHashValue.
-    preauth: PreauthHash,
+    pub(super) preauth: PreauthHash,
     /// Session.PreauthIntegrityHashValue of sessions that are being set up.
-    preauth_chains: BTreeMap<SessionId, PreauthChain>,
+    pub(super) preauth_chains: BTreeMap<SessionId, PreauthChain>,
     /// True after a logon has succeeded.
-    authenticated: bool,
+    pub(super) authenticated: bool,
 }
 
 impl ProtocolState {

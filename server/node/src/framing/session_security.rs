@@ -3,13 +3,14 @@
 //!
 //! Invariant: a nonce is used only once. Nonces come from a counter of the session, which all its
 //! channels share, like the encryption keys. The two directions have keys of their own.
-//! Reauthentication keeps the keys and the counter.
+//! Reauthentication keeps the keys and the counter. After a handover the counter begins anew, and the nonce contains the
+//! number of that handover, which the log gives to one node only.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_proto::crypto::{
-    Cipher, EncryptionKey, Key128, SessionKeys, SigningAlgorithm, SigningKey,
+    Cipher, CipherKeys, EncryptionKey, Key128, SessionKeys, SigningAlgorithm, SigningKey,
 };
 use holdfast_proto::types::{Dialect, SessionId};
 
@@ -31,6 +32,7 @@ pub struct SessionSecurity {
     terms: SecurityTerms,
     /// Signing key of the channel. That of the first channel is the session's own.
     signing: SigningKey,
+    signing_secret: Key128,
     /// `None`: the session cannot encrypt.
     ciphers: Option<Arc<SessionCiphers>>,
     application: Key128,
@@ -45,22 +47,37 @@ struct SessionCiphers {
     outbound: EncryptionKey,
     /// Nonces used so far.
     nonces: AtomicU64,
+    /// The number of handovers before this node got the session.
+    moves: u32,
+    secrets: CipherKeys,
 }
 
 impl SessionSecurity {
     /// Prepares the derived keys for use.
     pub fn new(id: SessionId, terms: SecurityTerms, keys: &SessionKeys) -> SessionSecurity {
+        SessionSecurity::after_moves(id, terms, keys, 0)
+    }
+
+    pub(super) fn after_moves(
+        id: SessionId,
+        terms: SecurityTerms,
+        keys: &SessionKeys,
+        moves: u32,
+    ) -> SessionSecurity {
         let ciphers = keys.ciphers.as_ref().map(|keys| {
             Arc::new(SessionCiphers {
                 inbound: EncryptionKey::new(keys.cipher, &keys.client_to_server),
                 outbound: EncryptionKey::new(keys.cipher, &keys.server_to_client),
                 nonces: AtomicU64::new(0),
+                moves,
+                secrets: keys.clone(),
             })
         });
         SessionSecurity {
             id,
             terms,
             signing: SigningKey::new(terms.signing, &keys.signing),
+            signing_secret: keys.signing.clone(),
             ciphers,
             application: keys.application.clone(),
         }
@@ -72,8 +89,18 @@ impl SessionSecurity {
             id: self.id,
             terms: SecurityTerms { signing, ..self.terms },
             signing: SigningKey::new(signing, key),
+            signing_secret: key.clone(),
             ciphers: self.ciphers.clone(),
             application: self.application.clone(),
+        }
+    }
+
+    /// The keys as they were derived, with the signing key of this channel.
+    pub(super) fn secrets(&self) -> SessionKeys {
+        SessionKeys {
+            signing: self.signing_secret.clone(),
+            application: self.application.clone(),
+            ciphers: self.ciphers.as_ref().map(|ciphers| ciphers.secrets.clone()),
         }
     }
 
@@ -109,6 +136,8 @@ impl SessionSecurity {
         let count = ciphers.nonces.fetch_add(1, Ordering::Relaxed);
         let mut nonce = [0; 16];
         nonce[..8].copy_from_slice(&count.to_le_bytes());
+        // A nonce of AES-CCM has 11 bytes.
+        nonce[8..11].copy_from_slice(&ciphers.moves.to_le_bytes()[..3]);
         Some((&ciphers.outbound, nonce))
     }
 

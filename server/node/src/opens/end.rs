@@ -13,6 +13,7 @@ use holdfast_proto::types::{CompletionFilter, OpenId, SessionId};
 use tracing::info;
 
 use crate::active_work::WorkItem;
+use crate::connection::Connection;
 use crate::limits;
 use crate::opens::teardown;
 use crate::request::submit::submit_until_decided;
@@ -29,13 +30,29 @@ pub async fn end_session(node: &Arc<Node>, session: &Arc<Session>, how: SessionE
     session.wait_ended().await;
 }
 
-/// Ends a session that may be in the log although its logon has failed.
+/// Ends the sessions of a closed connection, and forgets it.
+pub async fn end_connection(node: &Arc<Node>, connection: &Connection) {
+    for session in connection.sessions() {
+        // [MS-SMB2] 3.3.7.1: a session continues as long as it has another connection.
+        if session.remove_channel(connection) {
+            end_session(node, &session, SessionEndReason::ConnectionLost).await;
+        }
+    }
+    node.remove_connection(connection.id);
+}
+
+/// Ends a session that may be in the log although no table has it: its logon or its handover has failed.
 pub async fn end_unserved_session(node: Arc<Node>, session: SessionId) {
     submit_end(&node, Command::EndSession { session, reason: SessionEndReason::ConnectionLost })
         .await;
 }
 
-async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: SessionEndReason) {
+/// The caller must have been the first to begin closing the session.
+pub(crate) async fn run_session_end(
+    node: Arc<Node>,
+    session: Arc<Session>,
+    reason: SessionEndReason,
+) {
     let node = &node;
     let session = &session;
     for connection in session.connections() {
@@ -91,7 +108,7 @@ async fn close_unsynced_opens(node: &Arc<Node>, session: SessionId, opens: &[Ope
 /// Seals and drains opens that the log has given to the session but that are not in its table yet.
 /// The end of the session in the log releases them, too. An open that is granted later finds the
 /// session closing, and no operation uses it.
-async fn drain_unregistered_opens(node: &Node, session: &Session) {
+pub(crate) async fn drain_unregistered_opens(node: &Node, session: &Session) {
     let granted = granted_opens(node, session.id);
     granted.iter().for_each(|open| node.gate.seal(*open));
     for open in granted {

@@ -18,7 +18,7 @@ use crate::session::LocalOpen;
 use crate::{Node, change_notify, duties};
 
 /// Files that are synced at the same time when a session or a process has ended.
-pub(super) const CONCURRENT_SYNCS_MAX: usize = 16;
+pub(crate) const CONCURRENT_SYNCS_MAX: usize = 16;
 /// How long a sync is repeated while the storage cannot be reached.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a sync is repeated.

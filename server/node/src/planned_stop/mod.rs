@@ -1,5 +1,6 @@
 //! Brings clients to rest before their connections are closed on purpose: for a drain, a shutdown, the move of an
-//! address or a volume, or the end of a Mac's ticket. `docs/design/planned-stops.md` has the reasons.
+//! address or a volume, or the end of a Mac's ticket. Connections that can be [handed over](crate::handover) are not closed.
+//! `docs/design/planned-stops.md` has the reasons.
 //!
 //! Invariant: once a stop is ready, every request on its connections was either carried out and answered, or will never
 //! be carried out. The exceptions are the clients that the stop names as cut off.
@@ -25,6 +26,8 @@ use crate::connection::{Connection, HoldReason, RequestHold};
 pub struct StopProgress {
     pub awaited_clients: Vec<String>,
     pub cut_off_clients: Vec<String>,
+    /// Clients whose connections cannot be handed over.
+    pub unmoved_clients: Vec<String>,
     is_ready: bool,
 }
 
@@ -39,6 +42,7 @@ impl PlannedStops {
         StopProgress {
             awaited_clients: stops.values().flat_map(|it| it.awaited_clients.clone()).collect(),
             cut_off_clients: stops.values().flat_map(|it| it.cut_off_clients.clone()).collect(),
+            unmoved_clients: stops.values().flat_map(|stop| stop.unmoved_clients.clone()).collect(),
             is_ready: stops.values().all(|it| it.is_ready),
         }
     }
@@ -131,7 +135,7 @@ impl StopScope {
                 StopScope::Volume(id) => {
                     address.and_then(|address| node.volume_followed_by(address)) == Some(id)
                         || connection.sessions().iter().any(|session| session.uses_volume(id))
-                        || obstacle::is_reconnecting(connection)
+                        || connection.is_reconnect_under_way()
                 }
                 StopScope::Address(moving) => address == Some(moving),
                 StopScope::Session(id) => connection.session(id).is_some(),

@@ -13,8 +13,6 @@ use crate::session::LocalOpen;
 const WORK_GAP_MAX: Duration = Duration::from_secs(1);
 /// A connection with requests that makes no progress for this long is awaited while all others are still served.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
-/// A Mac has finished its reconnect once it has been silent for this long.
-const RECONNECT_GAP_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StopObstacle {
@@ -35,7 +33,7 @@ pub(super) enum StopObstacle {
 impl StopObstacle {
     /// What has to end while all clients are still served.
     pub fn find(connection: &Connection, state: &ClusterState) -> Option<StopObstacle> {
-        if is_reconnecting(connection) {
+        if connection.is_reconnect_under_way() {
             return Some(StopObstacle::Reconnect);
         }
         let silence = connection.intake.activity().silence;
@@ -62,7 +60,7 @@ impl StopObstacle {
     /// A request that is being carried out, or a response that is not sent. Requests that wait for others do not count.
     pub fn unanswered(connection: &Connection) -> Option<StopObstacle> {
         // In this order, because a frame queues its responses before it ends.
-        if connection.intake.activity().running_frames > connection.waiting_requests().len() {
+        if connection.has_running_request() {
             return Some(StopObstacle::RunningRequest);
         }
         connection.has_unsent_frames().then_some(StopObstacle::UnreadResponses)
@@ -70,13 +68,6 @@ impl StopObstacle {
 
     pub fn is_unanswered(self) -> bool {
         matches!(self, StopObstacle::RunningRequest | StopObstacle::UnreadResponses)
-    }
-
-    pub fn describe_with(self, connection: &Connection) -> String {
-        match connection.users() {
-            users if users.is_empty() => format!("{} ({self})", connection.peer),
-            users => format!("{users} at {} ({self})", connection.peer),
-        }
     }
 }
 
@@ -95,12 +86,6 @@ impl fmt::Display for StopObstacle {
             StopObstacle::NoSilence => f.write_str("does not fall silent"),
         }
     }
-}
-
-pub(super) fn is_reconnecting(connection: &Connection) -> bool {
-    let activity = connection.intake.activity();
-    let is_active = activity.running_frames > 0 || activity.silence < RECONNECT_GAP_MAX;
-    is_active && connection.is_mac_reconnecting()
 }
 
 /// True if a listing, or the flush before the acknowledgement of a break, may depend on the requests that would be held.

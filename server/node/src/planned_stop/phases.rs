@@ -12,6 +12,7 @@ use super::StopScope;
 use super::obstacle::{StopObstacle, needs_all_requests};
 use crate::Node;
 use crate::connection::{Connection, ConnectionId, HoldReason, RequestHold};
+use crate::handover::Departures;
 
 /// Linux closes a file one second after its program has.
 const DEFERRED_CLOSE_WAIT: Duration = Duration::from_millis(1300);
@@ -23,6 +24,8 @@ const MAC_SILENCE: Duration = Duration::from_millis(300);
 /// Limits of the phases that follow the administrator's grace period.
 const QUIETING_MAX: Duration = Duration::from_secs(5);
 const SEALING_MAX: Duration = Duration::from_secs(4);
+/// Handovers get this long for their preparation even if the grace period is shorter.
+const PREPARATION_MIN: Duration = Duration::from_secs(2);
 
 /// Each of these checks looks at all opens.
 const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -39,6 +42,8 @@ enum StopPhase {
     Quieting {
         since: Instant,
     },
+    /// The clients that move to another node are paused. All later phases concern only the others.
+    HandingOver,
     /// No request starts, and the running ones are answered.
     Sealing {
         since: Instant,
@@ -52,19 +57,33 @@ struct PlannedStop<'a> {
     node: &'a Node,
     scope: StopScope,
     grace_ends_at: Instant,
+    preparation_ends_at: Instant,
     cut_off: BTreeSet<ConnectionId>,
+    departures: Departures<'a>,
 }
 
 /// Returns when the stop is no longer due.
 pub(super) async fn run(node: &Arc<Node>, scope: StopScope) {
-    let grace_ends_at = Instant::now() + node.storage_health.timers().drain_grace;
-    let mut stop = PlannedStop { node, scope, grace_ends_at, cut_off: BTreeSet::new() };
+    let grace = node.storage_health.timers().drain_grace;
+    let mut stop = PlannedStop {
+        node,
+        scope,
+        grace_ends_at: Instant::now() + grace,
+        preparation_ends_at: Instant::now() + grace.max(PREPARATION_MIN),
+        cut_off: BTreeSet::new(),
+        departures: Departures::new(node, scope),
+    };
     let mut phase = StopPhase::Finishing;
     while scope.is_due(node) {
-        let connections = scope.connections(node);
+        if matches!(phase, StopPhase::Finishing | StopPhase::Quieting { .. }) {
+            stop.departures.review().await;
+            stop.report_unmoved();
+        }
+        let connections = stop.staying_connections();
         let next = match phase {
             StopPhase::Finishing => stop.finish(&connections),
             StopPhase::Quieting { since } => stop.quiet(&connections, since),
+            StopPhase::HandingOver => stop.hand_over().await,
             StopPhase::Sealing { since } => stop.seal(&connections, since),
             StopPhase::Ready => stop.keep_sealed(&connections),
         };
@@ -73,16 +92,26 @@ pub(super) async fn run(node: &Arc<Node>, scope: StopScope) {
             sleep(if is_sealing { SEALING_POLL_INTERVAL } else { SERVING_POLL_INTERVAL }).await;
         }
     }
+    stop.departures.end().await;
 }
 
 impl PlannedStop<'_> {
+    fn staying_connections(&self) -> Vec<Arc<Connection>> {
+        let mut connections = self.scope.connections(self.node);
+        connections.retain(|connection| !connection.transit.is_leaving());
+        connections
+    }
+
     fn finish(&self, connections: &[Arc<Connection>]) -> StopPhase {
         self.hold_all(connections, RequestHold::Nothing);
         let obstacles = self.obstacles(connections);
-        if obstacles.is_empty() || Instant::now() >= self.grace_ends_at {
+        let are_clients_done = obstacles.is_empty() || Instant::now() >= self.grace_ends_at;
+        let is_prepared =
+            self.departures.are_prepared() || Instant::now() >= self.preparation_ends_at;
+        if are_clients_done && is_prepared && !self.departures.are_blocked() {
             return StopPhase::Quieting { since: Instant::now() };
         }
-        sometimes!("planned_stop_waits_for_a_client");
+        sometimes!("planned_stop_waits_for_a_client", !are_clients_done);
         self.report_awaited(&obstacles);
         StopPhase::Finishing
     }
@@ -111,6 +140,18 @@ impl PlannedStop<'_> {
         obstacles.retain(|(_, obstacle)| !obstacle.is_unanswered());
         obstacles.extend(restless);
         self.record_cut_off(obstacles);
+        StopPhase::HandingOver
+    }
+
+    async fn hand_over(&mut self) -> StopPhase {
+        let are_all_at_rest = self.departures.bring_to_rest().await;
+        self.report_unmoved();
+        let has_time = Instant::now() < self.grace_ends_at;
+        if !are_all_at_rest && has_time || !self.scope.is_due(self.node) {
+            self.departures.resume().await;
+            return StopPhase::Finishing;
+        }
+        self.departures.commit();
         StopPhase::Sealing { since: Instant::now() }
     }
 
@@ -132,6 +173,10 @@ impl PlannedStop<'_> {
             return StopPhase::Sealing { since };
         }
         self.record_cut_off(obstacles);
+        self.departures.record_sealed();
+        if !self.departures.have_let_go() {
+            return StopPhase::Sealing { since };
+        }
         info!(scope = ?self.scope, connections = connections.len(), "clients are at rest");
         self.node.planned_stops.update(self.scope, |progress| {
             progress.awaited_clients.clear();
@@ -166,8 +211,18 @@ impl PlannedStop<'_> {
     fn report_awaited(&self, obstacles: &Obstacles<'_>) {
         let named = obstacles.iter().take(CLIENTS_NAMED_MAX);
         let clients =
-            named.map(|(connection, obstacle)| obstacle.describe_with(connection)).collect();
+            named.map(|(connection, obstacle)| connection.describe_with(obstacle)).collect();
         self.node.planned_stops.update(self.scope, |progress| progress.awaited_clients = clients);
+    }
+
+    fn report_unmoved(&self) {
+        let connections = self.staying_connections();
+        let logged_on = connections.iter().filter(|connection| !connection.sessions().is_empty());
+        let described = logged_on.filter_map(|connection| {
+            Some(connection.describe_with(self.departures.explain(connection)?))
+        });
+        let clients = described.take(CLIENTS_NAMED_MAX).collect();
+        self.node.planned_stops.update(self.scope, |progress| progress.unmoved_clients = clients);
     }
 
     fn record_cut_off(&mut self, obstacles: Obstacles<'_>) {
@@ -175,7 +230,7 @@ impl PlannedStop<'_> {
             if !self.cut_off.insert(connection.id) {
                 continue;
             }
-            let client = obstacle.describe_with(connection);
+            let client = connection.describe_with(obstacle);
             warn!(
                 client,
                 "cutting a client off: the time for a planned stop is over (timers.drain_grace_ms)"

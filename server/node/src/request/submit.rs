@@ -59,6 +59,9 @@ async fn submit_and_wait_unless(
 ) -> Result<FinalOutcome, RequestFailure> {
     let outcome = match node.cluster.submit(command).await? {
         Outcome::Waiting(wait) => {
+            if let Some(place) = pending.take_former_place() {
+                node.cluster.submit(Command::ResumeWait { wait, place }).await?;
+            }
             let abandoned = async {
                 let announcement = announce_unless_short(node, pending, wait);
                 // The announcement is dropped if the request is abandoned first.
@@ -72,6 +75,7 @@ async fn submit_and_wait_unless(
             match select(settled, Box::pin(abandoned)).await {
                 Either::Left((outcome, _)) => outcome?,
                 Either::Right(((), settled)) => {
+                    pending.set_former_place(node.cluster.state().wait_number(wait));
                     node.cluster.submit(Command::CancelWait { wait }).await?;
                     settled.await?
                 }

@@ -31,6 +31,16 @@ impl ClientSigning {
         self.0.load(Ordering::Relaxed) == UNSIGNED
     }
 
+    /// None until it is decided.
+    pub(super) fn is_signing(&self) -> Option<bool> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|now| *now != UNDECIDED).map(|now| now == SIGNS)
+    }
+
+    pub(super) fn restore(is_signing: Option<bool>) -> ClientSigning {
+        let decision = |is_signing| if is_signing { SIGNS } else { UNSIGNED };
+        ClientSigning(is_signing.map_or(UNDECIDED, decision).into())
+    }
+
     /// Stores `decision` unless there is one already. Returns the one that applies.
     fn decide(&self, decision: u8) -> u8 {
         let before =

@@ -20,11 +20,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct LogonState {
     account: AccountKind,
     /// When the ticket expires, by the boot clock.
-    expires: Option<Duration>,
+    pub(super) expires: Option<Duration>,
     /// The client has reauthenticated anonymously: existing opens continue, but nothing new may
     /// begin.
     pub(super) is_anonymous: bool,
-    expired: bool,
+    pub(super) expired: bool,
     /// Time of the first logon, by the boot clock.
     pub(super) started_at: Duration,
     /// Time of the last check, by the boot clock. Requests cause the checks, so that this is also

@@ -16,11 +16,11 @@ const VERSIONS_MAX: usize = 64;
 /// The groups that one authentication has named, and the privileges that the user had then.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct GroupMemberships {
-    groups: Vec<Sid>,
+    pub(super) groups: Vec<Sid>,
     /// Groups to which only entries apply that deny rights.
-    deny_only: Vec<Sid>,
-    primary_group: Option<Sid>,
-    privileges: Privileges,
+    pub(super) deny_only: Vec<Sid>,
+    pub(super) primary_group: Option<Sid>,
+    pub(super) privileges: Privileges,
 }
 
 impl GroupMemberships {

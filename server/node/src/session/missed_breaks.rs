@@ -11,7 +11,7 @@ use crate::Node;
 
 /// The breaks that were pending at a logon, by lease and epoch.
 #[derive(Debug)]
-pub struct MissedBreaks(BTreeSet<(LeaseName, u16)>);
+pub struct MissedBreaks(pub(super) BTreeSet<(LeaseName, u16)>);
 
 impl MissedBreaks {
     pub fn at_logon(state: &ClusterState, client: ClientGuid) -> MissedBreaks {

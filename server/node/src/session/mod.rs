@@ -19,9 +19,10 @@ mod pending_renames;
 mod pipe_open;
 mod table;
 mod takeover_progress;
+mod transfer;
 mod tree;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -393,6 +394,22 @@ impl Session {
     pub fn uses_volume(&self, volume: VolumeId) -> bool {
         let is_on_volume = |tree: &TreeConnect| matches!(tree, TreeConnect::Disk(tree) if tree.settings.volume == volume);
         self.tables.lock().trees.values().any(is_on_volume)
+    }
+
+    /// The volumes of the tree connects.
+    pub(crate) fn volumes(&self) -> BTreeSet<VolumeId> {
+        let volume = |tree: &TreeConnect| match tree {
+            TreeConnect::Disk(tree) => Some(tree.settings.volume),
+            TreeConnect::Ipc(_) => None,
+        };
+        self.tables.lock().trees.values().filter_map(volume).collect()
+    }
+
+    pub(crate) fn has_open_pipe(&self) -> bool {
+        let tables = self.tables.lock();
+        // Most sessions have no tree connect to IPC$, and need no look at their opens.
+        tables.trees.values().any(|tree| matches!(tree, TreeConnect::Ipc(_)))
+            && tables.opens.values().any(|open| matches!(open, SessionOpen::Pipe(_)))
     }
 
     /// Number of tree connects.

@@ -20,7 +20,7 @@ use crate::caching::break_wait;
 use crate::opens::end::{end_open, end_session};
 use crate::ports::{PeerHandler, PeerReply, PeerRequest};
 use crate::request::submit;
-use crate::{Node, duties, service, storage_health};
+use crate::{Node, duties, handover, service, storage_health};
 
 /// How long a withdrawal may take before the reply is "not now".
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl PeerResponder {
 
 #[async_trait]
 impl PeerHandler for PeerResponder {
-    async fn handle(&self, _from: NodeIncarnation, request: PeerRequest) -> PeerReply {
+    async fn handle(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply {
         let node = self.node.lock().upgrade();
         let Some(node) = node else { return PeerReply::NotNow };
         match request {
@@ -116,6 +116,7 @@ impl PeerHandler for PeerResponder {
             | PeerRequest::RecallClaim { .. }
             | PeerRequest::RecallSubtree { .. } => PeerReply::NotNow,
             PeerRequest::Examine(encoded) => self.examinations.handle(&node, encoded).await,
+            PeerRequest::Handover(step) => handover::receive(&node, from, step).await,
         }
     }
 }
@@ -215,8 +216,9 @@ async fn handle_release(node: &Arc<Node>, open: OpenRef, session: SessionId) -> 
             };
         }
     }
-    if node.active_work.contains(WorkItem::Open(open)) {
-        // The open is being added to the session's table, or removed from it.
+    let is_claimed = |item| node.active_work.contains(item);
+    if is_claimed(WorkItem::Open(open)) || is_claimed(WorkItem::Session(session)) {
+        // The open is being added to the session's table or removed from it, or the session is being handed over.
         return PeerReply::NotNow;
     }
     let bound = (node.cluster.incarnation(), session);

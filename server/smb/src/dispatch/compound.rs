@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_cluster::command::OpenRef;
+use holdfast_cluster::task;
 use holdfast_node::Node;
 use holdfast_node::connection::small_messages::gains_from_batches;
 use holdfast_node::connection::{
-    Connection, FrameKind, OutboundFrame, PendingRequest, SigningQueue,
+    Connection, FrameKind, OutboundFrame, PendingRequest, SigningQueue, SuspendedCompound,
 };
 use holdfast_node::framing::{InboundRequest, OutgoingResponse, SessionSecurity, encode_frames};
 use holdfast_node::limits;
@@ -40,6 +42,8 @@ use crate::handlers::query_info::needs_only_entry;
 /// How often a Mac gets another interim response. It gives a request up 120 s after the last one, without a CANCEL.
 const APPLE_INTERIM_INTERVAL: Duration =
     Duration::from_millis(if cfg!(test) { 20 } else { 45_000 });
+/// A request up to this size keeps its message while it waits, so that a handover can start it again.
+const KEPT_MESSAGE_MAX: usize = 8 << 10;
 
 /// A response that is ready to be sent.
 struct ReadyResponse {
@@ -101,46 +105,50 @@ struct CompoundRunner {
     undelivered: UndeliveredOpens,
     /// A planned stop has withdrawn a request, so those behind it must not be carried out either.
     is_withdrawn: bool,
+    /// The running request had its interim response before a handover suspended it.
+    had_interim_response: bool,
 }
 
+type RegisteredRequests = Vec<(InboundRequest, Arc<PendingRequest>)>;
+
 /// Processes the requests of one frame, which the connection counts as running, and sends their responses.
-pub(crate) async fn run_compound(
+pub(crate) fn run_compound(
     node: Arc<Node>,
     connection: Arc<Connection>,
-    requests: Vec<(InboundRequest, Arc<PendingRequest>)>,
+    requests: RegisteredRequests,
     kind: FrameKind,
-) {
-    let _guard = CloseOnPanic(connection.clone());
-    let mut runner = CompoundRunner {
-        node,
-        connection,
-        context: CompoundContext::new(),
-        ready: Vec::with_capacity(requests.len()),
-        uses_separate_frames: false,
-        open_use: CompoundOpenUse::Other,
-        undelivered: UndeliveredOpens::default(),
-        is_withdrawn: false,
-    };
-    let mut requests = requests.into_iter();
-    while let Some((request, pending)) = requests.next() {
-        let is_abandoned = runner.connection.is_closed() || runner.is_withdrawn;
-        if is_abandoned && !runner.closes_inherited_open(&request) {
-            // Responses cannot be sent any more, so requests that have not begun are dropped.
-            if !request.is_related() {
-                runner.context = CompoundContext::new();
-            }
-            runner.connection.finish_request(&request.header, &pending, false);
-            continue;
+) -> impl Future<Output = ()> {
+    CompoundRunner::new(node, connection, requests.len()).run(requests, kind)
+}
+
+/// Starts a suspended compound in a task. The future ends when its first request waits again, or the compound has ended.
+pub(crate) fn restart_compound(
+    node: &Arc<Node>,
+    connection: &Arc<Connection>,
+    compound: SuspendedCompound,
+) -> BoxFuture<'static, ()> {
+    let SuspendedCompound { requests, session, tree, file_id, place, .. } = compound;
+    let mut runner = CompoundRunner::new(Arc::clone(node), Arc::clone(connection), requests.len());
+    runner.context.ids = Some(RequestIds { session, tree });
+    runner.context.file_id = file_id;
+    runner.uses_separate_frames = compound.uses_separate_frames;
+    runner.had_interim_response = compound.has_interim_response;
+    connection.intake.resume_frame();
+    let requests = Vec::from_iter(requests.into_iter().map(|request| {
+        let pending = connection.register_admitted_request(&request);
+        (request, pending)
+    }));
+    let first = Arc::clone(&requests[0].1);
+    first.set_former_place(place);
+    let running = task::spawn(runner.run(requests, FrameKind::Other));
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = first.waiting() => {}
+            // A handler that panics has closed the connection.
+            _ = running => {}
         }
-        runner.open_use = match request.header.command {
-            Opcode::CREATE => classify_open_use(requests.as_slice()),
-            _ => CompoundOpenUse::Other,
-        };
-        runner.process_request(request, pending).await;
-    }
-    runner.flush();
-    runner.connection.intake.end_frame(kind);
-    runner.undelivered.close_undelivered(runner.node);
+    })
 }
 
 /// What the requests that follow a CREATE do with the open that they inherit.
@@ -202,6 +210,64 @@ impl Drop for CloseOnPanic {
 }
 
 impl CompoundRunner {
+    fn new(node: Arc<Node>, connection: Arc<Connection>, request_count: usize) -> CompoundRunner {
+        CompoundRunner {
+            node,
+            connection,
+            context: CompoundContext::new(),
+            ready: Vec::with_capacity(request_count),
+            uses_separate_frames: false,
+            open_use: CompoundOpenUse::Other,
+            undelivered: UndeliveredOpens::default(),
+            is_withdrawn: false,
+            had_interim_response: false,
+        }
+    }
+
+    async fn run(mut self, requests: RegisteredRequests, kind: FrameKind) {
+        let _guard = CloseOnPanic(self.connection.clone());
+        let mut requests = requests.into_iter();
+        while let Some((request, pending)) = requests.next() {
+            let is_abandoned = self.connection.is_closed() || self.is_withdrawn;
+            if is_abandoned && !self.closes_inherited_open(&request) {
+                // Responses cannot be sent any more, so requests that have not begun are dropped.
+                if !request.is_related() {
+                    self.context = CompoundContext::new();
+                }
+                self.connection.finish_request(&request.header, &pending, false);
+                continue;
+            }
+            self.open_use = match request.header.command {
+                Opcode::CREATE => classify_open_use(requests.as_slice()),
+                _ => CompoundOpenUse::Other,
+            };
+            if let Some(suspended) = self.process_request(request, pending).await {
+                self.suspend(*suspended, &mut requests);
+            }
+        }
+        self.flush();
+        self.connection.intake.end_frame(kind);
+        self.undelivered.close_undelivered(self.node);
+    }
+
+    /// Sets the rest of the compound aside for a handover, after the responses that precede it.
+    fn suspend(
+        &mut self,
+        mut compound: SuspendedCompound,
+        following: impl Iterator<Item = (InboundRequest, Arc<PendingRequest>)>,
+    ) {
+        self.uses_separate_frames |= !self.ready.is_empty();
+        self.flush();
+        compound.uses_separate_frames = self.uses_separate_frames;
+        for (request, pending) in following {
+            self.connection.finish_request(&request.header, &pending, false);
+            compound.requests.push(request);
+        }
+        if let Some(compound) = self.connection.transit.keep(compound) {
+            drop(restart_compound(&self.node, &self.connection, compound));
+        }
+    }
+
     /// True for the CLOSE of an open that the compound has created. It runs even after the
     /// connection was closed: the session may continue on another connection, and its client has no
     /// FileId for that open.
@@ -218,8 +284,13 @@ impl CompoundRunner {
             && (self.context.file_id.is_some() || explicit_file_id(request).is_some())
     }
 
-    /// Executes one request with the ids that it has or inherits, and queues its final response.
-    async fn process_request(&mut self, mut request: InboundRequest, pending: Arc<PendingRequest>) {
+    /// Executes one request with the ids that it has or inherits, and queues its final response. Returns it instead if a
+    /// handover has suspended it.
+    async fn process_request(
+        &mut self,
+        mut request: InboundRequest,
+        pending: Arc<PendingRequest>,
+    ) -> Option<Box<SuspendedCompound>> {
         let started_at = self.node.metrics.begin_request();
         let related = request.is_related();
         let ids = match (related, self.context.ids) {
@@ -248,24 +319,38 @@ impl CompoundRunner {
             self.execute(&mut request, ids, &sender, &pending, header, &protection).await
         };
         self.node.metrics.end_request(started_at, &request_metrics(header.command, &result));
-        if !is_async && self.is_sole_large_read(&header, &result, &protection) {
-            self.queue_final_response(header, result, required_open, is_async, protection);
+        let has_interim = std::mem::take(&mut self.had_interim_response) || is_async;
+        if !has_interim && self.is_sole_large_read(&header, &result, &protection) {
+            self.queue_final_response(header, result, required_open, has_interim, protection);
             // The request counts as running until then, which bounds the data in the queue.
             Box::pin(self.sign_in_batch()).await;
-            return self.connection.finish_request(&request.header, &pending, is_async);
+            self.connection.finish_request(&request.header, &pending, is_async);
+            return None;
         }
         self.connection.finish_request(&request.header, &pending, is_async);
-        if pending.is_withdrawn()
-            && result.as_ref().is_err_and(|it| *it == NtStatus::CANCELLED.into())
-        {
+        let is_cancelled =
+            result.as_ref().is_err_and(|failure| *failure == NtStatus::CANCELLED.into());
+        if is_cancelled && pending.is_suspended() {
+            return Some(Box::new(SuspendedCompound {
+                requests: vec![request],
+                session: ids.session,
+                tree: ids.tree,
+                file_id: self.context.file_id,
+                uses_separate_frames: self.uses_separate_frames,
+                has_interim_response: has_interim,
+                place: pending.take_former_place(),
+            }));
+        }
+        if is_cancelled && pending.is_withdrawn() {
             self.is_withdrawn = true;
             self.connection.intake.record_dropped_request();
         } else {
-            self.queue_final_response(header, result, required_open, is_async, protection);
+            self.queue_final_response(header, result, required_open, has_interim, protection);
         }
-        if is_async {
+        if has_interim {
             pending.mark_response_queued();
         }
+        None
     }
 
     /// True for a response that is worth signing in a batch. One in a compound is not: joining them changes its bytes.
@@ -353,9 +438,12 @@ impl CompoundRunner {
                 return RequestResult::refused(failure);
             }
         };
-        // The handler has taken what it needs. A request that waits must not keep its message in
-        // memory.
-        request.message = Bytes::new();
+        // The handler has taken what it needs, which for a WRITE is the message itself. A request that waits keeps little else.
+        let is_cheap = request.message.len() <= KEPT_MESSAGE_MAX || header.command == Opcode::WRITE;
+        match is_cheap && self.connection.transit.entrance().is_some() {
+            true => pending.mark_resumable(),
+            false => request.message = Bytes::new(),
+        }
         let required_open =
             if entry.response_requires_open { resolver.resolve(file_id) } else { None };
         if file_id.is_some() {
@@ -401,11 +489,10 @@ impl CompoundRunner {
             pending.deny_interim_response();
             return (future.await, false);
         }
-        self.send_interim_response(
-            header,
-            self.connection.grant_credits(header.credits),
-            protection,
-        );
+        if !self.had_interim_response {
+            let credits = self.connection.grant_credits(header.credits);
+            self.send_interim_response(header, credits, protection);
+        }
         if !repeats_interim {
             return (future.await, true);
         }

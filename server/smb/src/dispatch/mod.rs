@@ -16,5 +16,5 @@ mod table;
 mod undelivered_opens;
 
 pub use admitted_request::{AdmittedRequest, StartedHandler};
-pub(crate) use compound::run_compound;
+pub(crate) use compound::{restart_compound, run_compound};
 pub use request_with_file_id::RequestWithFileId;

@@ -5,25 +5,27 @@
 //! request that need not wait is therefore written without waking another thread, which would cost
 //! more than most requests.
 //!
-//! A lost connection does not stop handlers: each runs to its end.
+//! A lost connection does not stop handlers: each runs to its end. For a handover, both loops stop and the sessions stay.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::join;
-use holdfast_cluster::command::SessionEndReason;
+use holdfast_host::sockets::ClientSocket;
 use holdfast_node::Node;
 use holdfast_node::connection::small_messages::SignatureLookahead;
-use holdfast_node::connection::{Connection, FrameKind, OutboundFrame};
+use holdfast_node::connection::{
+    Connection, DetachedStream, FrameKind, OutboundFrame, StreamBuffers,
+};
 use holdfast_node::framing::{
     ClientMisuse, InboundFrame, InboundProtection, InboundRequest, OutgoingProtection,
-    OutgoingResponse, ProtocolViolation, decode_frame, encode_frames,
+    OutgoingResponse, ProtocolViolation, decode_frame, encode_frames, transport_prefix,
 };
-use holdfast_node::opens::end::end_session;
+use holdfast_node::opens::end::end_connection;
 use holdfast_node::{limits, mac_reconnect};
 use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix};
 use holdfast_proto::opcode::Opcode;
@@ -52,6 +54,8 @@ enum ReadStopReason {
     Eof,
     #[error("the server closed the connection")]
     Closed,
+    #[error("the connection moves to another node")]
+    Detached,
     #[error("no user logged on in time")]
     LogonTimeout,
     #[error("a Mac is to repeat its reconnect, which could not succeed now")]
@@ -64,14 +68,28 @@ enum ReadStopReason {
     Violation(#[from] ProtocolViolation),
 }
 
-/// Serves one connection to its end. Returns when its sessions have ended, too.
+/// Serves a connection that cannot move to its end. Returns when its sessions have ended, too.
 pub async fn serve<S>(node: Arc<Node>, connection: Arc<Connection>, stream: S)
 where
-    S: AsyncRead + AsyncWrite + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (reader, writer) = tokio::io::split(stream);
-    // Each loop owns its half of the stream: the client sees the end of the connection before its
-    // sessions have ended.
+    let into_socket = |_| Err(io::ErrorKind::Unsupported.into());
+    serve_until_detached(node, connection, stream, Bytes::new(), into_socket).await;
+}
+
+/// Like [`serve`], but also returns when a handover has taken the socket. `unread` precedes what the stream brings.
+pub(super) async fn serve_until_detached<S>(
+    node: Arc<Node>,
+    connection: Arc<Connection>,
+    stream: S,
+    unread: Bytes,
+    into_socket: impl FnOnce(S) -> io::Result<ClientSocket>,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let mut received = ReceivedBytes { buffer: unread.into(), frame: None };
+    let mut unsent = Vec::new();
     let reading = async {
         let mut reading = FrameReader {
             node: &node,
@@ -81,29 +99,54 @@ where
             mac_repetition: MacRepetition::default(),
             has_cancelled: false,
         };
-        let Err(stop) = reading.run(reader).await;
+        let Err(stop) = reading.run(&mut reader, &mut received).await;
         if let ReadStopReason::Violation(violation) = &stop {
             warn!(peer = %connection.peer, client = %connection.client_guid(),
                 user = %connection.users(), %violation,
                 "closing a connection: the client violated the protocol");
         }
-        connection.close(&stop.to_string());
+        if !matches!(stop, ReadStopReason::Detached) {
+            connection.close(&stop.to_string());
+        }
     };
     let writing = async {
-        let written = AssertUnwindSafe(write_frames(&node, &connection, writer)).catch_unwind();
-        if written.await.is_err() {
+        let written = write_frames(&node, &connection, &mut writer, &mut unsent);
+        if AssertUnwindSafe(written).catch_unwind().await.is_err() {
             connection.close("writing to the connection failed because of a bug in the server");
         }
     };
     // Reading comes first: what it queues is written in the same turn.
     join(reading, writing).await;
-    for session in connection.sessions() {
-        // 3.3.7.1: a session continues as long as it has another connection.
-        if session.remove_channel(&connection) {
-            end_session(&node, &session, SessionEndReason::ConnectionLost).await;
-        }
+    // A closed stream is dropped here: the client sees the end of the connection before its sessions have ended.
+    let stream = (!connection.is_closed()).then_some(reader.unsplit(writer));
+    let close = |error: &_| connection.close(&format!("its socket cannot move: {error}"));
+    let socket = stream.and_then(|stream| into_socket(stream).inspect_err(close).ok());
+    let detached = socket.map(|socket| {
+        let buffers =
+            StreamBuffers { unread: received.into_stream(), unsent: unsent.concat().into() };
+        DetachedStream { socket, buffers }
+    });
+    if !connection.transit.deliver(detached) {
+        connection.close("its handover was given up");
+        end_connection(&node, &connection).await;
     }
-    node.remove_connection(connection.id);
+}
+
+/// What was read from the socket, and is not a whole frame yet.
+#[derive(Default)]
+struct ReceivedBytes {
+    /// The length and the beginning of a frame that precedes `buffer`.
+    frame: Option<(usize, BytesMut)>,
+    buffer: BytesMut,
+}
+
+impl ReceivedBytes {
+    /// The bytes as the client has sent them.
+    fn into_stream(self) -> Bytes {
+        let (prefix, frame) =
+            self.frame.map_or_default(|(length, frame)| (transport_prefix(length), frame));
+        [&prefix[..], &frame, &self.buffer].concat().into()
+    }
 }
 
 struct FrameReader<'a> {
@@ -117,16 +160,20 @@ struct FrameReader<'a> {
 }
 
 impl FrameReader<'_> {
-    async fn run(&mut self, mut reader: impl AsyncRead + Unpin) -> Result<!, ReadStopReason> {
+    async fn run(
+        &mut self,
+        reader: &mut (impl AsyncRead + Unpin),
+        received: &mut ReceivedBytes,
+    ) -> Result<!, ReadStopReason> {
         let connection = self.connection;
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
-        let mut received = BytesMut::new();
         let mut lookahead = SignatureLookahead::default();
         loop {
             connection.wait_for_capacity().await;
-            let reading = read_frame(&mut reader, &mut received, connection, deadline);
+            let reading = read_frame(reader, received, connection, deadline);
             let frame = self.await_frame(reading).await?;
-            let verified_with = lookahead.verify(&frame, &received, |id| connection.security(id));
+            let verified_with =
+                lookahead.verify(&frame, &received.buffer, |id| connection.security(id));
             // A turn that is taken before the request has arrived would not keep many from arriving together.
             #[cfg(not(madsim))]
             if connection.take_is_recovering() {
@@ -157,16 +204,35 @@ impl FrameReader<'_> {
         reading: impl Future<Output = Result<BytesMut, ReadStopReason>>,
     ) -> Result<BytesMut, ReadStopReason> {
         let connection = self.connection;
-        // A frame that is read in part would be lost with this future.
+        let transit = &connection.transit;
         let mut reading = pin!(reading);
         loop {
+            // Held frames are decoded already, and so cannot move.
+            if transit.is_pause_requested() && self.held.is_empty() {
+                self.pause().await?;
+            }
             tokio::select! {
                 biased;
                 () = connection.wait_closed() => return Err(ReadStopReason::Closed),
                 () = connection.intake.hold_changed(), if !self.held.is_empty() => self.start_released()?,
                 frame = &mut reading => return frame,
+                () = transit.changed(), if transit.entrance().is_some() => {}
             }
         }
+    }
+
+    /// Reads nothing until a handover takes the connection, or lets it go on.
+    async fn pause(&self) -> Result<(), ReadStopReason> {
+        let transit = &self.connection.transit;
+        while transit.confirm_pause() {
+            tokio::select! {
+                biased;
+                () = self.connection.wait_closed() => return Err(ReadStopReason::Closed),
+                () = transit.wait_detached() => return Err(ReadStopReason::Detached),
+                () = transit.changed() => {}
+            }
+        }
+        Ok(())
     }
 
     /// Nothing is read meanwhile, so a client without a logon has only this one request waiting.
@@ -316,13 +382,14 @@ impl FrameReader<'_> {
 }
 
 /// Reads the next frame into an allocation of its own, because a waiting request keeps its message
-/// and must not keep others. Bytes of the following frame stay in `received`.
+/// and must not keep others. Bytes of the following frame stay in `bytes`, and so does all of this one if the future is dropped.
 async fn read_frame<R: AsyncRead + Unpin>(
     reader: &mut R,
-    received: &mut BytesMut,
+    bytes: &mut ReceivedBytes,
     connection: &Connection,
     deadline: Instant,
 ) -> Result<BytesMut, ReadStopReason> {
+    let received = &mut bytes.buffer;
     let length = loop {
         if let Some(prefix) = received.first_chunk::<PREFIX_SIZE>() {
             let limit = connection.core(|core| core.frame_max());
@@ -333,15 +400,16 @@ async fn read_frame<R: AsyncRead + Unpin>(
     };
     received.advance(PREFIX_SIZE);
     let buffered = received.len().min(length);
-    let mut frame = BytesMut::with_capacity(allocation_size(connection, length));
+    let allocation = BytesMut::with_capacity(allocation_size(connection, length));
+    let (_, frame) = bytes.frame.insert((length, allocation));
     frame.extend_from_slice(&received[..buffered]);
     received.advance(buffered);
     while frame.len() < length {
         let missing = length - frame.len();
         frame.reserve(allocation_size(connection, missing));
-        read_more(reader, &mut frame, missing, connection, deadline).await?;
+        read_more(reader, frame, missing, connection, deadline).await?;
     }
-    Ok(frame)
+    Ok(bytes.frame.take().map_or_default(|(_, frame)| frame))
 }
 
 /// Number of bytes to allocate for so many expected ones. A client that has not logged on must not
@@ -394,7 +462,7 @@ mod tests {
         let (mut client, mut reader) = tokio::io::duplex(64);
         let short = Duration::from_millis(30);
         let deadline = Instant::now() + short;
-        let mut received = BytesMut::new();
+        let mut received = ReceivedBytes::default();
         let logs_on = async {
             connection.core(|core| core.set_authenticated());
             tokio::time::sleep(2 * short).await;
@@ -411,6 +479,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_interrupted_read_gives_back_every_byte() {
+        let connection = Connection::new(ConnectionId(1), "test".to_owned(), None, Arc::default());
+        let sent = [0, 0, 0, 5, 1, 2, 3, 4];
+        for length in 0..=sent.len() {
+            let (mut client, mut reader) = tokio::io::duplex(64);
+            client.write_all(&sent[..length]).await.unwrap();
+            let mut received = ReceivedBytes::default();
+            let deadline = Instant::now() + limits::LOGON_TIME_MAX;
+            assert!(
+                read_frame(&mut reader, &mut received, &connection, deadline)
+                    .now_or_never()
+                    .is_none()
+            );
+            assert_eq!(received.into_stream(), sent[..length]);
+        }
+    }
+
+    #[tokio::test]
     async fn each_frame_has_an_allocation_of_its_own() {
         let connection = Connection::new(ConnectionId(1), "test".to_owned(), None, Arc::default());
         connection.core(|core| core.set_authenticated());
@@ -423,7 +509,7 @@ mod tests {
             })
             .collect();
         let mut reader = sent.as_slice();
-        let mut received = BytesMut::new();
+        let mut received = ReceivedBytes::default();
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
         for length in lengths {
             let frame =
@@ -434,6 +520,6 @@ mod tests {
         }
         let end = read_frame(&mut reader, &mut received, &connection, deadline).await;
         assert!(matches!(end, Err(ReadStopReason::Eof)));
-        assert!(received.capacity() <= 4 * READ_CHUNK);
+        assert!(received.buffer.capacity() <= 4 * READ_CHUNK);
     }
 }

@@ -12,11 +12,12 @@ use holdfast_node::limits;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// Returns when the connection is closed.
+/// Returns when the connection is closed or detached. What the socket of a detached one has not taken is then in `unsent`.
 pub(super) async fn write_frames<W: AsyncWrite + Unpin>(
     node: &Node,
     connection: &Connection,
-    mut writer: W,
+    writer: &mut W,
+    unsent: &mut Vec<Bytes>,
 ) {
     while let Some(mut frames) = connection.next_frames().await {
         sign_frames(&mut frames);
@@ -38,15 +39,18 @@ pub(super) async fn write_frames<W: AsyncWrite + Unpin>(
             observe::report(NodeEvent::Replied { incarnation: node.cluster.incarnation() });
         }
         let length = frames.iter().map(OutboundFrame::len).sum();
-        let pieces = frames.iter_mut().flat_map(|frame| frame.pieces.drain(..)).collect();
-        let written = tokio::select! {
-            biased;
-            () = connection.wait_closed() => return,
-            written = write_pieces(&mut writer, pieces) => written,
-        };
-        if let Err(error) = written {
-            return connection.close(&format!("writing failed: {error}"));
+        let mut pieces = frames.iter_mut().flat_map(|frame| frame.pieces.drain(..)).collect();
+        if !connection.transit.is_detached() {
+            tokio::select! {
+                biased;
+                () = connection.wait_closed() => return,
+                written = write_pieces(writer, &mut pieces) => if let Err(error) = written {
+                    return connection.close(&format!("writing failed: {error}"));
+                },
+                () = connection.transit.wait_detached() => {}
+            }
         }
+        unsent.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
         connection.record_written(length);
         for written in frames.into_iter().filter_map(|frame| frame.written) {
             // The receiver may have stopped waiting.
@@ -55,10 +59,10 @@ pub(super) async fn write_frames<W: AsyncWrite + Unpin>(
     }
 }
 
-/// Writes all pieces and flushes. Fails if the client takes no data for too long.
+/// Writes all pieces and flushes. Only what is not written stays in them. Fails if the client takes no data for too long.
 async fn write_pieces<W: AsyncWrite + Unpin>(
     writer: &mut W,
-    mut pieces: Vec<Bytes>,
+    pieces: &mut Vec<Bytes>,
 ) -> io::Result<()> {
     let stalled =
         |_| io::Error::new(io::ErrorKind::TimedOut, "the client does not read its responses");

@@ -9,15 +9,12 @@ use std::time::Duration;
 use holdfast_cluster::command::ClientPath;
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::OnceSignal;
+use holdfast_host::sockets::ClientSocket;
 use holdfast_node::Node;
-use holdfast_node::connection::Connection;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{info, warn};
 
 use super::binding::{bind, explain_bind_error};
-use super::serve;
-#[cfg(not(madsim))]
-use super::{client_threads, quick_ack::QuickAckStream};
 
 /// How often the node lease is checked.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -145,7 +142,8 @@ impl SmbListener {
             if self.node.service.is_withdrawn() {
                 return ListenerCloseReason::Withdrawn;
             }
-            if self.node.storage_health.rejects_clients() {
+            // Clients that wait for the next owner of their volume keep their connections, and new ones join them.
+            if self.node.storage_health.rejects_clients() && !self.node.handovers.is_sending() {
                 return ListenerCloseReason::NoStorage;
             }
             tokio::select! {
@@ -165,56 +163,22 @@ impl SmbListener {
     }
 
     fn accept_connection(&self, stream: TcpStream, peer: SocketAddr) {
-        if let Err(error) = set_socket_options(&stream) {
-            warn!(%peer, %error, "closing a connection: its socket options cannot be set");
-            return;
-        }
         let path = stream.local_addr().ok().map(|local| client_path(local, peer));
-        if path.is_some_and(|path| self.node.addresses.is_releasing(path.address)) {
-            // The floating address is about to move to another node, where the client will find it.
-            return;
-        }
-        let connection = match self.node.add_connection(peer.to_string(), path) {
-            Ok(connection) => connection,
-            Err(error) => return warn!(%peer, "refused a connection: {error}"),
-        };
-        info!(%peer, "connection accepted");
-        let id = connection.id;
-        if let Err(error) = spawn_connection(self.node.clone(), connection, stream) {
-            warn!(%peer, %error, "cannot serve a connection");
-            self.node.remove_connection(id);
+        match into_socket(stream) {
+            Ok(socket) => super::accept(&self.node, peer, path, socket),
+            Err(error) => warn!(%peer, %error, "cannot serve a connection"),
         }
     }
 }
 
 #[cfg(madsim)]
-fn spawn_connection(
-    node: Arc<Node>,
-    connection: Arc<Connection>,
-    stream: TcpStream,
-) -> io::Result<()> {
-    tokio::spawn(serve(node, connection, stream));
-    Ok(())
+fn into_socket(stream: TcpStream) -> io::Result<ClientSocket> {
+    Ok(ClientSocket::new(stream))
 }
 
-/// Serves a connection on one of the threads for clients.
 #[cfg(not(madsim))]
-fn spawn_connection(
-    node: Arc<Node>,
-    connection: Arc<Connection>,
-    stream: TcpStream,
-) -> io::Result<()> {
-    // A socket is polled by the runtime that registers it.
-    let stream = stream.into_std()?;
-    client_threads::spawn(async move {
-        match TcpStream::from_std(stream) {
-            Ok(stream) => serve(node, connection, QuickAckStream(stream)).await,
-            Err(error) => {
-                warn!(peer = %connection.peer, %error, "cannot serve a connection");
-                node.remove_connection(connection.id);
-            }
-        }
-    })
+fn into_socket(stream: TcpStream) -> io::Result<ClientSocket> {
+    stream.into_std()
 }
 
 /// Both ends of a connection. An IPv4 client of a listener on all IPv6 addresses gets its IPv4
@@ -226,11 +190,6 @@ pub(super) fn client_path(local: SocketAddr, peer: SocketAddr) -> ClientPath {
         client: peer.ip().to_canonical(),
         client_port: peer.port(),
     }
-}
-
-#[cfg(madsim)]
-fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)
 }
 
 /// Lets the kernel notice clients that have vanished: by data that is not acknowledged, and by

@@ -17,6 +17,7 @@ pub mod quic;
 mod quick_ack;
 #[cfg(not(madsim))]
 mod recovery_pacing;
+mod tcp_connections;
 
 pub use binding::bind_in_advance;
 #[cfg(not(madsim))]
@@ -25,3 +26,4 @@ pub use connection_task::serve;
 pub use listener::SmbListener;
 #[cfg(not(madsim))]
 pub(crate) use listener::set_socket_options;
+pub use tcp_connections::{TcpTransport, accept};

@@ -39,6 +39,8 @@ impl StateTransition<'_> {
             dialect: *dialect,
             path,
             domain_sid: domain_sid.clone(),
+            moves: 0,
+            is_suspended: false,
         };
         match self.state.session(id) {
             // The client logs on again within its session. The connection need not be the same.

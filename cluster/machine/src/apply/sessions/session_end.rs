@@ -38,8 +38,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Refuses the waiting requests of ended sessions.
-    fn refuse_waits_of(&mut self, sessions: &BTreeSet<SessionId>) {
+    /// Refuses the waiting requests of sessions that have ended or moved.
+    pub(super) fn refuse_waits_of(&mut self, sessions: &BTreeSet<SessionId>) {
         let orphaned: Vec<WaitNumber> = self
             .state
             .waits()

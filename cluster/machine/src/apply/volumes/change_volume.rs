@@ -140,7 +140,7 @@ impl StateTransition<'_> {
 
     fn stop_serving_volume(&mut self, mut volume: MovingVolume) -> StepResult {
         let owner = self.own_grant(&volume, &[OwnerPhase::Draining])?;
-        if self.state.volumes_used_by(owner.incarnation).contains(&volume.id) {
+        if self.state.has_work_on(owner.incarnation, volume.id) {
             return Err(CommandRefusal::InUse);
         }
         volume.owner = Some(VolumeOwner { phase: OwnerPhase::Detaching, ..owner });

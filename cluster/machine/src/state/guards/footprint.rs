@@ -216,6 +216,10 @@ impl ClusterState {
             | Command::RecordSearchPosition { .. }
             | Command::ReportChanges { .. }
             | Command::WatchTree { .. }
+            // These change only who serves an open, or in which order requests wait.
+            | Command::SuspendSessions { .. }
+            | Command::MoveSessions { .. }
+            | Command::ResumeWait { .. }
             // These skip or refuse files and directories that have a step.
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. }

@@ -1,5 +1,5 @@
 //! Requests to the kernel about interfaces (rtnetlink(7)): reading a link, reading its addresses, and adding or removing
-//! an address. The socket also carries requests of generic netlink.
+//! an address. The socket also carries requests of generic netlink and of netfilter.
 
 use std::io;
 use std::net::IpAddr;
@@ -69,6 +69,10 @@ impl NetlinkSocket {
 
     pub fn open_generic() -> io::Result<NetlinkSocket> {
         NetlinkSocket::with_protocol(Some(netlink::GENERIC))
+    }
+
+    pub fn open_netfilter() -> io::Result<NetlinkSocket> {
+        NetlinkSocket::with_protocol(Some(netlink::NETFILTER))
     }
 
     fn with_protocol(protocol: Option<Protocol>) -> io::Result<NetlinkSocket> {
@@ -190,6 +194,14 @@ impl NetlinkSocket {
             }
         }
     }
+}
+
+/// Encodes an attribute for [`NetlinkSocket::request_raw`].
+pub fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = 4 + value.len();
+    let mut bytes = [&(length as u16).to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
+    bytes.resize(length.next_multiple_of(4), 0);
+    bytes
 }
 
 /// Parses the header and one attribute only. `LinkMessage::parse` would fail if a newer kernel changed any of the

@@ -158,7 +158,15 @@ async fn wait_for_storage_steps(
     // A client that logs on twice in a row names only its latest session. The one before may have ended with another node.
     let state = node.cluster.state();
     let is_served = |id: SessionId| {
-        state.nodes().any(|(_, record)| !record.has_ended() && record.session_prefix == id.prefix())
+        // A handover takes a session away from the incarnation that its id names.
+        let began_on_live_node = || {
+            state
+                .nodes()
+                .any(|(_, record)| !record.has_ended() && record.session_prefix == id.prefix())
+        };
+        state
+            .session(id)
+            .map_or_else(began_on_live_node, |record| !state.has_ended(record.incarnation))
     };
     let may_be_earlier = |id: SessionId| id.prefix() != session.prefix() && !is_served(id);
     session_steps::wait(node, started_at, |step| {
