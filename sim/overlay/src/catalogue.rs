@@ -503,6 +503,14 @@ planted_bugs! {
     StopCutsMacReconnect = "stop-cuts-mac-reconnect",
     /// A message id that a Mac has skipped keeps the window from advancing.
     SkippedIdEndsCredits = "skipped-id-ends-credits",
+    /// The target of a handover encrypts with the nonces that the source has used.
+    NoncesBeginAgain = "nonces-begin-again",
+    /// The source of a failed handover serves its connections again, whatever the log says.
+    HandoverRolledBack = "handover-rolled-back",
+    /// A handover moves an open as a reclaim does.
+    MovedOpenReattached = "moved-open-reattached",
+    /// The target of a handover gives a new open the volatile id of one that has moved.
+    MovedIdUsedAgain = "moved-id-used-again",
 }
 
 impl PlantedBug {

@@ -91,6 +91,9 @@ pub struct PlanSourceArgs {
     /// Play the enumerated failure cases: a node is lost at each step of a sequence, and then another or the power. 210 seeds in a row play all
     #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs", "shortcuts", "moving", "volume_faults"])]
     pub failures: bool,
+    /// Play the enumerated handovers: a node or a link fails at each step, while requests wait. 12 seeds in a row play all
+    #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs", "shortcuts", "moving", "volume_faults", "failures"])]
+    pub handovers: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,

@@ -40,6 +40,7 @@ impl PlanSource {
             ("shortcuts", source.shortcuts),
             ("moving", source.moving),
             ("failures", source.failures),
+            ("handovers", source.handovers),
         ];
         for (key, is_set) in kinds {
             if is_set {

@@ -132,6 +132,7 @@ fn describe_options(options: &PlanOptions) -> Vec<String> {
         (options.backups, "the nodes take snapshots and shadow copies"),
         (options.machine_password, "the cluster changes its machine password"),
         (options.floating_addresses, "the cluster has floating addresses"),
+        (options.handovers, "connections move with their floating address"),
         (options.jitter, "some steps of all nodes take longer"),
         (
             options.delegation.is_some(),

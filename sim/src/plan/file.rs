@@ -96,15 +96,17 @@ impl PlanFile {
         let faults = given.remove("faults");
         let volume_faults = given.remove("volume_faults").and_then(|it| it.get_ref().as_bool());
         let failures = given.remove("failures").and_then(|it| it.get_ref().as_bool());
+        let handovers = given.remove("handovers").and_then(|value| value.get_ref().as_bool());
         let flag = |key| given.get(key).and_then(|value| value.get_ref().as_bool());
         let is_set = |key| flag(key) == Some(true);
         let drawn = match Plan::from_seed(seed, planted) {
             drawn if volume_faults == Some(true) => drawn.for_volume_faults(),
             drawn if failures == Some(true) => drawn.for_failures(),
+            drawn if handovers == Some(true) => drawn.for_handovers(),
             drawn if is_set("moving") => drawn.for_moving_volumes(flag("histories")),
             drawn if is_set("pairs") => drawn.for_pairs(),
             drawn if is_set("races") => drawn.for_races(),
-            drawn if is_set("histories") => drawn.for_histories(),
+            drawn if is_set("histories") => drawn.for_histories().with_drawn_handovers(),
             drawn if is_set("shortcuts") => drawn.for_shortcuts(),
             drawn if is_set("rules") => drawn.for_rules(),
             drawn => drawn,

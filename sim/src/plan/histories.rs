@@ -11,6 +11,15 @@ use crate::random_stream::RandomStream;
 const PLAY_DURATION: Duration = Duration::from_secs(10);
 /// Every timeout of the server. The model knows no time, so none may run out.
 const TIMEOUT_MILLIS: u64 = 3_600_000;
+pub(super) const ENDLESS_TIMERS: ClusterTimers = ClusterTimers {
+    break_ack_millis: TIMEOUT_MILLIS,
+    break_ack_persistent_millis: TIMEOUT_MILLIS,
+    contender_wait_millis: TIMEOUT_MILLIS,
+    persistent_millis: TIMEOUT_MILLIS,
+    durable_millis: TIMEOUT_MILLIS,
+    durable_max_millis: TIMEOUT_MILLIS,
+    lost_opens_per_entry: 0,
+};
 /// Hosts that play histories. Each history has clients of its own. With few hosts, the start of the cluster and its
 /// heartbeats cost more than the histories.
 const CLIENT_HOSTS: u8 = 8;
@@ -35,14 +44,9 @@ impl Plan {
         self.histories = true;
         self.pairs = false;
         self.timers = ClusterTimers {
-            break_ack_millis: TIMEOUT_MILLIS,
-            break_ack_persistent_millis: TIMEOUT_MILLIS,
-            contender_wait_millis: TIMEOUT_MILLIS,
-            persistent_millis: TIMEOUT_MILLIS,
-            durable_millis: TIMEOUT_MILLIS,
-            durable_max_millis: TIMEOUT_MILLIS,
             // With few opens, a node would never end in steps.
             lost_opens_per_entry: u32::from(self.seed.is_multiple_of(2)),
+            ..ENDLESS_TIMERS
         };
         self.fault_phase = self.fault_phase.min(PLAY_DURATION);
         // Leaves time to shrink a violation.
@@ -111,7 +115,7 @@ mod tests {
     fn a_plan_with_histories_is_read_back_as_it_was() {
         for seed in 0..30 {
             let plan = plan("histories = true", seed);
-            assert_eq!(plan, Plan::from_seed(seed, None).for_histories());
+            assert_eq!(plan, Plan::from_seed(seed, None).for_histories().with_drawn_handovers());
             assert_eq!(self::plan(&plan.to_toml(), seed), plan);
         }
     }

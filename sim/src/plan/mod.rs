@@ -12,6 +12,7 @@ mod failure_cases;
 mod faults;
 pub mod file;
 mod focused_runs;
+mod handovers;
 mod histories;
 mod maintenance;
 mod moving_volumes;
@@ -99,6 +100,14 @@ const RULE_BUGS: [(PlantedBug, RuleTopic); 13] = [
     (PlantedBug::MacAdmittedBeforeFence, RuleTopic::MacReconnects),
     (PlantedBug::StopCutsMacReconnect, RuleTopic::MacReconnects),
     (PlantedBug::SkippedIdEndsCredits, RuleTopic::MacReconnects),
+];
+
+/// Bugs that the enumerated handovers show.
+const HANDOVER_BUGS: [PlantedBug; 4] = [
+    PlantedBug::NoncesBeginAgain,
+    PlantedBug::HandoverRolledBack,
+    PlantedBug::MovedOpenReattached,
+    PlantedBug::MovedIdUsedAgain,
 ];
 
 /// Bugs that random histories show without a fault.
@@ -291,6 +300,9 @@ impl Plan {
         if let Some((_, topic)) = RULE_BUGS.iter().find(|(bug, _)| Some(*bug) == planted) {
             plan = plan.for_rules();
             plan.options.topic = Some(*topic);
+        }
+        if planted.is_some_and(|bug| HANDOVER_BUGS.contains(&bug)) {
+            plan = plan.for_handovers();
         }
         if planted == Some(PlantedBug::AddressMovesAtOnce) {
             plan.options.floating_addresses = true;

@@ -129,6 +129,9 @@ pub struct PlanOptions {
     /// The cluster has floating addresses, which an administrator adds, moves and removes.
     #[serde(default)]
     pub floating_addresses: bool,
+    /// Clients connect to floating addresses, whose connections move. In a run with histories, an administrator moves them.
+    #[serde(default)]
+    pub handovers: bool,
     /// A few steps of all nodes take up to a quarter of a second longer, as on a busy host. That is no fault.
     #[serde(default)]
     pub jitter: bool,

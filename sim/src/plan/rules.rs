@@ -42,6 +42,7 @@ pub enum RuleTopic {
     Credits,
     MacReconnects,
     MacRequests,
+    Handovers,
 }
 
 /// The name in plan files.

@@ -1,6 +1,6 @@
 //! A client that sends one request at a time, and leaves every response to its caller.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -42,6 +42,8 @@ pub const TIMER_SLACK: Duration = Duration::from_millis(700);
 #[derive(Clone, Debug)]
 pub struct LogonRequest {
     pub node: u64,
+    /// If set, the client connects to this address instead of the node's own.
+    pub floating_address: Option<IpAddr>,
     pub share: String,
     pub user: String,
     pub password: String,
@@ -98,6 +100,7 @@ impl RuleRun {
     pub(super) fn logon_request(&mut self, share: &str) -> LogonRequest {
         LogonRequest {
             node: self.any_node(),
+            floating_address: None,
             share: share.to_owned(),
             user: USER.to_owned(),
             password: PASSWORD.to_owned(),
@@ -133,7 +136,8 @@ impl RuleRun {
         logon: LogonRequest,
         on_negotiated: impl Fn() + Send + Sync + 'static,
     ) -> RuleResult<Result<RuleClient, LogonError>> {
-        let stream = TcpStream::connect(SocketAddr::new(node_ip(logon.node), SMB_PORT)).await;
+        let address = logon.floating_address.unwrap_or(node_ip(logon.node));
+        let stream = TcpStream::connect(SocketAddr::new(address, SMB_PORT)).await;
         let stream = stream.map_err(|error| RuleViolation(format!("cannot connect: {error}")))?;
         let (notifications_tx, notifications) = mpsc::unbounded_channel();
         let observer = move |message: RawResponse| {

@@ -10,6 +10,7 @@ mod credits;
 mod crowds;
 mod directory_leases;
 mod file_work;
+mod handovers;
 mod links;
 mod locks;
 mod log_budget;
@@ -95,6 +96,7 @@ const TOPICS: &[(RuleTopic, ReplicaLag, TopicFn)] = &[
     (RuleTopic::Settings, Excluded, |run| Box::pin(settings::check(run))),
     (RuleTopic::LogEntries, Excluded, |run| Box::pin(ready(log_simulation::check_entries(run)))),
     (RuleTopic::Limits, Excluded, |run| Box::pin(ready(log_simulation::check_limit(run)))),
+    (RuleTopic::Handovers, Excluded, |run| Box::pin(handovers::check(run))),
 ];
 
 /// What was observed, and what the rule demands.

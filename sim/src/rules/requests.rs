@@ -4,6 +4,7 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload};
 use holdfast_proto::info::file::{FileDispositionInformation, FileRenameInformation};
 use holdfast_proto::info::{FileInformationClass, Information};
+use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
 use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleRequestV2, LeaseContext, LeaseFlags, LeaseV2,
 };
@@ -12,11 +13,12 @@ use holdfast_proto::msg::lock::{LockElement, LockFlags};
 use holdfast_proto::msg::query_directory::QueryDirectoryFlags;
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{
-    CreateRequest, IoctlRequest, LockRequest, QueryDirectoryRequest, QueryInfoRequest, Request,
-    SetInfoRequest, WriteRequest,
+    ChangeNotifyRequest, CreateRequest, IoctlRequest, LockRequest, QueryDirectoryRequest,
+    QueryInfoRequest, Request, SetInfoRequest, WriteRequest,
 };
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileId, Guid, LeaseState, ShareAccess,
+    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileId, Guid, LeaseState,
+    ShareAccess,
 };
 
 /// Bytes that a response may have.
@@ -67,7 +69,10 @@ pub fn write(file_id: FileId, offset: u64, length: usize) -> Request {
 
 /// Locks one byte exclusively, without waiting.
 pub fn lock(file_id: FileId, offset: u64) -> Request {
-    let flags = LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY;
+    lock_with(file_id, offset, LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY)
+}
+
+pub fn lock_with(file_id: FileId, offset: u64, flags: LockFlags) -> Request {
     let locks = vec![LockElement { offset, length: 1, flags }];
     LockRequest { file_id, locks, ..LockRequest::default() }.into()
 }
@@ -132,4 +137,14 @@ pub fn fsctl(file_id: FileId, ctl_code: CtlCode, payload: &impl FsctlPayload) ->
     let input = payload.to_bytes();
     let flags = IoctlFlags::IS_FSCTL;
     IoctlRequest { ctl_code, file_id, input, flags, ..IoctlRequest::default() }.into()
+}
+
+/// Watches for changes of names and sizes.
+pub fn watch(file_id: FileId, is_tree: bool) -> ChangeNotifyRequest {
+    ChangeNotifyRequest {
+        flags: if is_tree { ChangeNotifyFlags::WATCH_TREE } else { ChangeNotifyFlags::NONE },
+        output_buffer_length: 16 << 10,
+        file_id,
+        completion_filter: CompletionFilter::NAMES | CompletionFilter::SIZE,
+    }
 }

@@ -40,6 +40,9 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
     if plan.options.machine_password {
         machine_password::spawn(&world);
     }
+    if plan.options.handovers && plan.histories {
+        floating_addresses::spawn_mover(&world);
+    }
     if plan.options.floating_addresses {
         floating_addresses::spawn_administrator(&world);
     }

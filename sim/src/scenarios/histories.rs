@@ -25,7 +25,7 @@ use super::{failure_case, pairs};
 use crate::clients::{ClientContext, PASSWORD, SMB_PORT, USER, ordinary_share_of, share_of};
 use crate::event::{ClientEvent, SimClientId, SimEvent, SimTime};
 use crate::plan::Plan;
-use crate::world::address::node_ip;
+use crate::world::address::{floating_ip, node_ip};
 use crate::world::{SimWorld, race_schedule, step_failure, step_stall};
 
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -107,7 +107,10 @@ async fn play_all(
 
 fn tolerances(plan: &Plan) -> ModelTolerances {
     let mut tolerances = ModelTolerances {
-        failures: !plan.faults.is_empty() || plan.options.failure_case.is_some(),
+        // A session with channels to two addresses cannot move.
+        failures: !plan.faults.is_empty()
+            || plan.options.failure_case.is_some()
+            || plan.options.handovers,
         volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
         storage_power_cuts: plan.cuts_storage_power(),
         // A file without a name keeps its descriptor, which may be the only one.
@@ -198,8 +201,9 @@ fn target(plan: &Plan, volume: VolumeId) -> TargetServer {
             root: if plan.has_nested_share() { NESTED_ROOT } else { "" }.to_owned(),
         });
     }
+    let address_of = if plan.options.handovers { floating_ip } else { node_ip };
     TargetServer {
-        nodes: (1..=plan.nodes).map(|node| SocketAddr::new(node_ip(node), SMB_PORT)).collect(),
+        nodes: (1..=plan.nodes).map(|node| SocketAddr::new(address_of(node), SMB_PORT)).collect(),
         shares,
         user: USER.to_owned(),
         domain: String::new(),

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::histories::NESTED_ROOT;
 use crate::clients::{OTHER_USER, PASSWORD, USER, ordinary_share_of, share_of};
 use crate::plan::{ClientRole, SimFencingMode};
+use crate::world::address::floating_ip;
 use crate::world::{SimWorld, volume_owners};
 
 /// Waits until the shares and users exist.
@@ -78,6 +79,10 @@ pub async fn set_up(world: &Arc<SimWorld>) {
             volume: Some(volume),
         })
     });
+    let movable = (1..=plan.nodes).filter(|_| plan.options.handovers).map(|number| {
+        Command::Cluster(ClusterCommand::AddAddress { address: floating_ip(number), volume: None })
+    });
+    let addresses = addresses.chain(movable);
     for command in shares.chain([user(USER)]).chain(other_user).chain(home_users).chain(addresses) {
         loop {
             let raft_node = world.machines.iter().find_map(|machine| machine.raft_node());

@@ -21,3 +21,8 @@ pub fn client_ip(client: u8) -> IpAddr {
 pub fn storage_ip(volume: VolumeId) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 2, volume.0 as u8))
 }
+
+/// A floating address whose connections can move. Numbers begin at 1.
+pub fn floating_ip(number: u64) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(10, 0, 3, number as u8))
+}

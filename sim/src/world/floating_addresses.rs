@@ -1,5 +1,5 @@
 //! The nodes keep floating addresses on simulated interfaces, while an administrator adds, moves and removes them and cables
-//! are pulled. Clients use the fixed addresses, because a simulated host has only one.
+//! are pulled. Clients reach only the addresses of `movable_connections`, because a simulated host has only one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,6 +15,7 @@ use holdfast_proto::types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::SimWorld;
+use super::address::floating_ip;
 use crate::event::{SimEvent, SimTime};
 use crate::random_stream::RandomStream;
 
@@ -46,7 +47,7 @@ struct InterfaceEntry {
 impl SimWorld {
     /// The nodes that serve an address, or would if they were not frozen. The host of a process that has ended may still have
     /// the address, but only resets connections. A node that has lost its lease answers nothing.
-    pub(super) fn nodes_with_address(&self, address: IpAddr) -> Vec<NodeId> {
+    pub fn nodes_with_address(&self, address: IpAddr) -> Vec<NodeId> {
         let now = self.recorder.now();
         let interfaces = self.interfaces.lock();
         let entries = interfaces.addresses.range((address, 0)..=(address, u64::MAX));
@@ -59,6 +60,16 @@ impl SimWorld {
                 && machine.boot_count() == entry.boot
         });
         served.map(|((_, node), _)| NodeId(*node)).collect()
+    }
+
+    /// Waits until a node serves an address, as a client's kernel does by repeating its SYN.
+    pub async fn wait_for_holder(&self, address: IpAddr) -> NodeId {
+        loop {
+            if let Some(holder) = self.nodes_with_address(address).first() {
+                return *holder;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
@@ -198,6 +209,22 @@ pub fn spawn_administrator(world: &Arc<SimWorld>) {
                 }
             }
             sleep(Duration::from_millis(random.below(PAUSE_MILLIS_MAX))).await;
+        }
+    });
+}
+
+/// Starts an administrator who moves the addresses that clients use, until the faults end.
+pub fn spawn_mover(world: &Arc<SimWorld>) {
+    let task_world = world.clone();
+    world.spawn_outside_nodes(async move {
+        let world = task_world;
+        let mut random = RandomStream::FloatingAddresses.generator(world.plan.seed);
+        let mut any_node = || 1 + random.below(world.plan.nodes);
+        while world.recorder.now() < world.plan.fault_phase {
+            let address = floating_ip(any_node());
+            let command = ClusterCommand::MoveAddress { address, to: NodeId(any_node()) };
+            submit(&world, any_node(), Command::Cluster(command)).await;
+            sleep(POLL_INTERVAL).await;
         }
     });
 }

@@ -14,6 +14,7 @@ mod freezer;
 mod machine;
 pub mod machine_password;
 mod mounts;
+mod movable_connections;
 mod network;
 mod node;
 mod observer;
@@ -80,6 +81,7 @@ pub struct SimWorld {
     pub devices: SimDevices,
     controller_account: Arc<Mutex<machine_password::ControllerAccount>>,
     interfaces: Mutex<floating_addresses::InterfaceTable>,
+    movable: Mutex<movable_connections::MovableConnections>,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
     power_cut_at_vote: Mutex<Option<(u32, Duration)>>,
     /// A power cut that waits until a node removes a segment of its log: how many times to skip, how long after
@@ -119,6 +121,7 @@ impl SimWorld {
                 devices: SimDevices::new(&plan),
                 controller_account: Arc::default(),
                 interfaces: Mutex::default(),
+                movable: Mutex::default(),
                 storage_stalls: StorageStalls::default(),
                 active_disk_faults: Mutex::default(),
                 supervisor,
@@ -135,6 +138,9 @@ impl SimWorld {
         tokio::spawn(supervisor::run(Arc::downgrade(&world), tasks_rx));
         if world.plan.moving {
             tokio::spawn(devices::run(Arc::downgrade(&world)));
+        }
+        if world.plan.options.handovers {
+            movable_connections::start_relays(&world);
         }
         for machine in &world.machines {
             machine.start(&world.handle);

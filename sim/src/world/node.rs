@@ -142,6 +142,9 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
         let ports = devices::volume_ports(world, storage, raft_node.incarnation());
         tokio::spawn(moving_volumes::start(&node, ports));
     }
+    if world.plan.options.handovers {
+        super::movable_connections::attach(world, number, &node);
+    }
     let operations = node.gate.operation_count();
     let (address, interface) = network_of(world, number);
     let server =
@@ -192,7 +195,8 @@ fn network_of(
     world: &Arc<SimWorld>,
     node: u64,
 ) -> (SocketAddr, Option<Arc<dyn FloatingAddressPort>>) {
-    if !world.plan.options.floating_addresses && !world.plan.moving {
+    let options = &world.plan.options;
+    if !options.floating_addresses && !options.handovers && !world.plan.moving {
         return (SocketAddr::new(node_ip(node), SMB_PORT), None);
     }
     // A listener of its own for a floating address could not be bound on the simulated network.

@@ -163,6 +163,7 @@ pub fn pass(world: &Arc<SimWorld>, moment: &HookPoint<'_>) -> Option<PauseFuture
     let (reply, gap): (&dyn Debug, _) = match moment {
         HookPoint::Gap(gap) => (gap, Some(*gap)),
         HookPoint::Reply(reply) => (*reply, None),
+        HookPoint::Handover(step) => return world.pass_handover_step(*step),
         HookPoint::ReplyLoss(_) => return maybe_lose_reply(world),
     };
     let Some((fault, kind)) = world.reply_faults.take_due_fault(reply) else {

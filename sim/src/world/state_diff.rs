@@ -64,7 +64,7 @@ impl StateDiff {
         let mut events = Vec::new();
         let mut ended: Vec<(OpenId, u64)> = Vec::new();
         for (file, open) in self.before.opens() {
-            let Some((incarnation, _)) = open.bound_to() else { continue };
+            let Some((incarnation, session)) = open.bound_to() else { continue };
             let OpenRef { open: id, generation } = open.open_ref();
             let new_owner =
                 after.open(id).and_then(|open| open.bound_to()).map(|(incarnation, _)| incarnation);
@@ -73,7 +73,10 @@ impl StateDiff {
             if !is_still_served {
                 ended.push((id, generation));
             }
+            let is_given_up =
+                self.before.session(session).is_some_and(|record| record.is_suspended);
             if new_owner.is_some_and(|new_owner| new_owner != incarnation)
+                && !is_given_up
                 && !after.is_fenced_on(incarnation, file.volume)
             {
                 events.push(SimEvent::OpenTakenWithoutFence { open: id, incarnation });

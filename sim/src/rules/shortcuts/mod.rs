@@ -15,9 +15,8 @@ use holdfast_log_sim::shortcuts::{
     CommandFocus, check_claims, check_focused_commands, check_lease_grants,
 };
 use holdfast_proto::NtStatus;
-use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
-use holdfast_proto::msg::{ChangeNotifyRequest, CreateRequest};
-use holdfast_proto::types::{AccessMask, CompletionFilter, FileId, LeaseState, OplockLevel};
+use holdfast_proto::msg::CreateRequest;
+use holdfast_proto::types::{AccessMask, FileId, LeaseState, OplockLevel};
 
 use super::client::{LogonRequest, RuleClient};
 use super::log_simulation::check_cases;
@@ -106,14 +105,5 @@ impl RuleRun {
 
 /// The status with which a request for changes of names and sizes ends.
 async fn watch(client: &RuleClient, file_id: FileId, is_tree: bool) -> RuleResult<NtStatus> {
-    Ok(client.request(watch_request(file_id, is_tree)).await?.0)
-}
-
-fn watch_request(file_id: FileId, is_tree: bool) -> ChangeNotifyRequest {
-    ChangeNotifyRequest {
-        flags: if is_tree { ChangeNotifyFlags::WATCH_TREE } else { ChangeNotifyFlags::NONE },
-        output_buffer_length: 16 << 10,
-        file_id,
-        completion_filter: CompletionFilter::NAMES | CompletionFilter::SIZE,
-    }
+    Ok(client.request(requests::watch(file_id, is_tree)).await?.0)
 }

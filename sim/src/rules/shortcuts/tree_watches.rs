@@ -13,7 +13,7 @@ use holdfast_proto::types::{AccessMask, CreateOptions, FileId};
 use tokio::time::sleep;
 
 use super::deferred_ends::END_DELAY;
-use super::{HANDLE_TIMEOUT, separate, watch_request};
+use super::{HANDLE_TIMEOUT, separate};
 use crate::rules::client::{RuleClient, SETTLE_TIME};
 use crate::rules::{RuleResult, RuleRun, RuleViolation, expect, requests};
 
@@ -316,7 +316,7 @@ impl<'a> TreeWatch<'a> {
 
     /// None if the client has to list the directory.
     async fn next_changes(&self) -> RuleResult<Option<Vec<ReportedChange>>> {
-        match self.client.request(watch_request(self.file_id, true)).await? {
+        match self.client.request(requests::watch(self.file_id, true)).await? {
             (NtStatus::NOTIFY_ENUM_DIR, _) => Ok(None),
             (NtStatus::SUCCESS, Response::ChangeNotify(response)) => {
                 let changes = decode_changes(&response.output)
