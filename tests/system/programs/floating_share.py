@@ -47,14 +47,19 @@ class Switch(Loopback):
         return ["nice", f"--adjustment={NICENESS}", *self.command_prefix(node)]
 
 
+class SwitchWithoutHandovers(Switch):
+    def server_settings(self, node: int) -> str:
+        return "[smb]\nhandover = false\n" + super().server_settings(node)
+
+
 class FloatingShare:
     """Serves the files that are in the volume of a cluster on a `Switch`."""
 
-    def __init__(self, cluster: Cluster, storage: Storage) -> None:
+    def __init__(self, cluster: Cluster, storage: Storage, settings: str = "") -> None:
         self.cluster = cluster
         self.storage = storage
         device = self.create_device() if storage is Storage.MOVING else ""
-        cluster.initialize(settings=device, certificates=True)
+        cluster.initialize(settings=device + settings, certificates=True)
         for node in NODES:
             if device:
                 cluster.start_service(node, "helper", "mount-helper")
@@ -80,10 +85,14 @@ class FloatingShare:
         """Runs a command on any node that runs."""
         return self.cluster.administer(min(self.cluster.processes), *words).stdout
 
-    def holder(self) -> int | None:
-        """The node that has the floating address."""
+    def addresses(self) -> list[dict]:
+        """The floating addresses. Empty if no node answers."""
         answers = (self.cluster.run(node, "address", "list", "--json") for node in self.cluster.processes)
-        return next((json.loads(answer.stdout)[0]["node"] for answer in answers if answer.returncode == 0), None)
+        return next((json.loads(answer.stdout) for answer in answers if answer.returncode == 0), [])
+
+    def holder(self) -> int | None:
+        """The node that has the first floating address."""
+        return next((address["node"] for address in self.addresses()), None)
 
     def disconnected_opens(self) -> list[dict]:
         listed = self.cluster.administer(until("a node has the address", self.holder), "file", "list", "--json")

@@ -11,11 +11,12 @@ import pytest
 
 from ..booted import REPOSITORY
 from ..booted.client import start_writer
+from ..booted.network import Network
 from ..cluster import Cluster
-from .client import COMMON_OPTIONS, ProgramHost, prepare_files
+from .client import CLIENT_NUMBER, COMMON_OPTIONS, ProgramHost, prepare_files
 from .close_requests import CloseRequests
 from .faults import PLANNED_STOPS, Fault, Observation, kill
-from .floating_share import FloatingShare, Storage, Switch
+from .floating_share import FloatingShare, Storage, Switch, SwitchWithoutHandovers
 from .guest import PROGRAMS
 from .kernels import SUITES, provide_kernel, version_of
 
@@ -41,13 +42,16 @@ def mount_options(suite: str, faults: list[Fault]) -> str:
     return f"{os.environ.get('PROGRAMS_OPTIONS', advised)},{COMMON_OPTIONS}"
 
 
+def kernel_of(suite: str) -> Path:
+    """Must be called first, because the cluster's network has no way out for the download."""
+    return provide_kernel(Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "kernels", suite)
+
+
 def observe(
     new_cluster: Callable[..., Cluster], suite: str, storage: Storage, faults: list[Fault]
 ) -> list[Observation]:
-    cache = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "kernels"
-    # The download comes first, because the cluster's network has no way out.
-    kernel = provide_kernel(cache, suite)
-    cluster = new_cluster(hosts=Switch)
+    kernel = kernel_of(suite)
+    cluster = new_cluster(hosts=SwitchWithoutHandovers)
     options = mount_options(suite, faults)
     print(f"\nLinux {version_of(kernel)}, {storage.value} volume, {options}")
     observations = []
@@ -90,7 +94,31 @@ def observe(
     return observations
 
 
-def test_no_program_notices_a_planned_stop(new_cluster, suite, storage):
+def test_the_connection_of_a_mount_outlasts_planned_stops(new_cluster, suite, storage):
+    kernel = kernel_of(suite)
+    cluster = new_cluster(hosts=Switch)
+    prepare_files(cluster.volume)
+    share = FloatingShare(cluster, storage)
+    host = cluster.exits.enter_context(ProgramHost(kernel, mount_options(suite, PLANNED_STOPS)))
+    host.await_steps(set(PROGRAMS), since=0)
+
+    def count_connections() -> int:
+        accepted = f"connection accepted peer={Network.LAN.address(CLIENT_NUMBER)}:"
+        return sum(cluster.log(node).read_text().count(accepted) for node in cluster.nodes)
+
+    connections, first_step = count_connections(), len(host.steps)
+    for stop in itertools.islice(itertools.cycle(PLANNED_STOPS), FAULTS):
+        stop(share, share.holder())
+        share.await_service()
+        host.await_steps({"probe"}, since=time.time())
+    host.stop_programs()
+    observation = Observation(f"Linux {version_of(kernel)}, {FAULTS} stops", 0, host.steps[first_step:])
+    print(f"\n{observation.fault}: longest pause {observation.pause:.2f} s")
+    assert not observation.errors
+    assert count_connections() == connections > 0
+
+
+def test_no_program_notices_a_planned_stop_with_a_reconnect(new_cluster, suite, storage):
     observations = observe(new_cluster, suite, storage, PLANNED_STOPS)
     assert not [str(it) for it in observations if it.errors or it.abandoned]
 

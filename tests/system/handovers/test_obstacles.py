@@ -1,0 +1,63 @@
+"""What cannot move gets the stop without a handover, and the administrator learns why."""
+
+import subprocess
+
+import pytest
+
+from ..booted.client import new_client
+from ..booted.network import FLOATING_ADDRESS
+from ..cluster import NODES
+from ..processes import spawn
+from ..programs.floating_share import FloatingShare, Storage, SwitchWithoutHandovers
+from ..share_clients import PASSWORD, SHARE, USER, VOLATILE
+from ..waiting import until
+from .site import GuardedSwitch, count_handovers, logs_of
+
+pytestmark = [pytest.mark.root, pytest.mark.slow]
+
+SHORT_GRACE = "[timers]\ndrain_grace_ms = 1000"
+
+
+def drain_with_open_file(share, address=FLOATING_ADDRESS):
+    holder = share.holder()
+    client = new_client().connect(address)
+    share.cluster.exits.callback(client.drop)
+    client.open("held", **VOLATILE)
+    return share.cluster.administer(holder, "node", "drain", holder)
+
+
+def test_the_setting_selects_the_stop_without_a_handover(new_cluster):
+    share = FloatingShare(new_cluster(hosts=SwitchWithoutHandovers), Storage.SHARED, SHORT_GRACE)
+    assert f"cut off {USER}" in drain_with_open_file(share).stderr
+    assert count_handovers(share.cluster) == 0
+
+
+def test_a_client_of_the_own_address_of_a_node_is_named(new_cluster):
+    share = FloatingShare(new_cluster(hosts=GuardedSwitch), Storage.SHARED, SHORT_GRACE)
+    drain = drain_with_open_file(share, share.cluster.hosts.address(share.holder()))
+    assert f"cut off {USER}" in drain.stderr and "it uses the node's own address" in drain.stderr
+
+
+def test_no_key_goes_to_a_node_that_takes_no_connections(new_cluster):
+    share = FloatingShare(new_cluster(hosts=GuardedSwitch), Storage.SHARED, SHORT_GRACE)
+    cluster = share.cluster
+    for node in set(NODES) - {share.holder()}:
+        cluster.stop(node)
+        cluster.config(node).write_text("[smb]\nhandover = false\n" + cluster.config(node).read_text())
+        cluster.start(node)
+        share.await_service()
+    drain = drain_with_open_file(share)
+    assert f"cut off {USER}" in drain.stderr and "it takes no such connections" in drain.stderr
+
+
+def test_a_client_that_reads_nothing_moves_with_its_unread_responses(share):
+    with (share.cluster.volume / "zeros").open("wb") as file:
+        file.truncate(256 << 20)
+    command = ["smbclient", f"//{FLOATING_ADDRESS}/{SHARE}", "-U", f"{USER}%{PASSWORD}", "-c", "get zeros -"]
+    reader = spawn(share.cluster.exits, command, stdout=subprocess.PIPE)
+    received = len(reader.stdout.read(1 << 20))
+    holder = share.holder()
+    assert "Handed over 1 connection" in share.cluster.administer(holder, "node", "drain", holder).stdout
+    assert received + len(reader.stdout.read()) == 256 << 20
+    until("the download ends", lambda: reader.poll() == 0)
+    assert "a handover has failed" not in logs_of(share.cluster)
