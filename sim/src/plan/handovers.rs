@@ -21,7 +21,6 @@ impl Plan {
     /// Lets the clients of some histories use floating addresses, which move all the time.
     pub(super) fn with_drawn_handovers(mut self) -> Plan {
         self.options.handovers = self.seed % HISTORIES_ONE_IN == 6 && self.planted.is_none();
-        self.options.floating_addresses &= !self.options.handovers;
         self
     }
 }

@@ -219,6 +219,7 @@ impl Plan {
             || self.races
             || self.pairs
             || options.floating_addresses
+            || options.handovers
             || options.backups
             || options.remount_delay.is_some()
             || options.roles.contains(&ClientRole::Prober)

@@ -162,6 +162,11 @@ impl PlanOptions {
             .map_or(version::NEWEST, |version| version.clamp(OLDEST_SERVED, version::NEWEST))
     }
 
+    /// True if an administrator adds and removes floating addresses. With handovers, the addresses are only moved.
+    pub fn administers_addresses(&self) -> bool {
+        self.floating_addresses && !self.handovers
+    }
+
     /// True if no option is set. Delegation and the kind of storage change what a run tests, not how hard it is.
     fn is_plain(&self) -> bool {
         let rest = PlanOptions {

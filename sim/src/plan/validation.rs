@@ -112,11 +112,6 @@ impl Plan {
                 self.shortcuts && (!self.rules || self.nodes != 3),
                 "shortcuts are checked as rules, on three nodes".to_owned(),
             ),
-            (
-                "handovers",
-                self.options.handovers && (self.options.floating_addresses || self.moving),
-                "handovers have floating addresses of their own".to_owned(),
-            ),
             ("races", self.races && !self.histories, "races need histories".to_owned()),
             (
                 "pairs",

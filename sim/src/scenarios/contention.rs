@@ -43,7 +43,7 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
     if plan.options.handovers && plan.histories {
         floating_addresses::spawn_mover(&world);
     }
-    if plan.options.floating_addresses {
+    if plan.options.administers_addresses() {
         floating_addresses::spawn_administrator(&world);
     }
     let (clients, tasks) = start_clients(&world, &context);
@@ -171,7 +171,7 @@ async fn finish(world: &Arc<SimWorld>, context: &Arc<ClientContext>, tasks: Vec<
     if world.plan.options.machine_password && !recorder.has_violation() {
         machine_password::finish(world).await;
     }
-    if world.plan.options.floating_addresses && !recorder.has_violation() {
+    if world.plan.options.administers_addresses() && !recorder.has_violation() {
         floating_addresses::finish(world).await;
     }
 }
