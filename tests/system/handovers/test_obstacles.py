@@ -61,3 +61,13 @@ def test_a_client_that_reads_nothing_moves_with_its_unread_responses(share):
     assert received + len(reader.stdout.read()) == 256 << 20
     until("the download ends", lambda: reader.poll() == 0)
     assert "a handover has failed" not in logs_of(share.cluster)
+
+
+def test_a_node_in_a_user_namespace_says_once_that_nothing_moves(new_cluster):
+    cluster = new_cluster(nodes=(1,))
+    cluster.initialize(settings='[addresses]\ninterface = "eth0"')
+    interface = "ip link set lo up; ip link add eth0 up type veth peer name eth1; ip link set eth1 up"
+    cluster.start(1, ("unshare", "--map-root-user", "--net", "sh", "-ec", f'{interface}; exec "$@"', "sh"))
+    until("the node serves", lambda: "listening for clients" in cluster.log(1).read_text())
+    assert cluster.stop(1) == 0
+    assert cluster.log(1).read_text().count("this host does not let connections move") == 1

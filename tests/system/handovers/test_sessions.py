@@ -1,7 +1,8 @@
 """What a session has, and waits for, after its connection has moved."""
 
+import itertools
+import multiprocessing
 import os
-import resource
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -22,6 +23,8 @@ pytestmark = [pytest.mark.root, pytest.mark.slow]
 
 CONNECTIONS = int(os.environ.get("HANDOVER_CONNECTIONS", "100"))
 OPENS_PER_CONNECTION = 25
+# Connections of one process. smbprotocol uses select, which fails beyond 1,024 descriptors.
+BATCH_MAX = 500
 
 
 def connect(address=FLOATING_ADDRESS):
@@ -73,18 +76,36 @@ def test_locks_breaks_watches_and_listings_continue(share, stop):
         client.connection.receive(watch, timeout=PATIENCE_SECONDS)
 
 
+def hold_opens(numbers, barrier):
+    """Opens files on a connection for each number, waits for the drain, and writes on each connection."""
+    clients = {number: connect() for number in numbers}
+    handles = [
+        client.open(f"{number}-{index}", **VOLATILE)
+        for number, client in clients.items()
+        for index in range(OPENS_PER_CONNECTION)
+    ]
+    barrier.wait()
+    barrier.wait()
+    for handle in handles[:: OPENS_PER_CONNECTION - 1]:
+        handle.write(0, b"still open")
+
+
 @pytest.mark.parametrize("connections", [1, CONNECTIONS])
 def test_a_drain_does_not_wait_for_idle_opens(share, connections):
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    handles = []
-    for number in range(connections):
-        client = connect()
-        share.cluster.exits.callback(client.drop)
-        handles += [client.open(f"{number}-{index}", **VOLATILE) for index in range(OPENS_PER_CONNECTION)]
+    for number, index in itertools.product(range(connections), range(OPENS_PER_CONNECTION)):
+        (share.cluster.volume / f"{number}-{index}").touch()
+    batches = [range(connections)[first:][:BATCH_MAX] for first in range(0, connections, BATCH_MAX)]
+    barrier = multiprocessing.Barrier(len(batches) + 1)
+    processes = [multiprocessing.Process(target=hold_opens, args=(batch, barrier), daemon=True) for batch in batches]
+    for process in processes:
+        process.start()
+    barrier.wait(5 * PATIENCE_SECONDS)
     holder = share.holder()
     began_at = time.monotonic()
     drain = share.cluster.administer(holder, "node", "drain", holder)
-    print(f"\ndrain of {connections} connections with {len(handles)} opens: {time.monotonic() - began_at:.2f} s")
+    print(f"\ndrain of {connections} connections: {time.monotonic() - began_at:.2f} s")
     assert f"Handed over {connections} connection" in drain.stdout and "cut off" not in drain.stderr
-    for handle in handles[:: OPENS_PER_CONNECTION - 1]:
-        handle.write(0, b"still open")
+    barrier.wait(PATIENCE_SECONDS)
+    for process in processes:
+        process.join(PATIENCE_SECONDS)
+        assert process.exitcode == 0
