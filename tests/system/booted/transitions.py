@@ -2,7 +2,9 @@
 
 import time
 
-from ..waiting import wait_until
+from ..share_clients import VOLATILE
+from ..waiting import PATIENCE_SECONDS, wait_until
+from .client import connected
 from .host import Host
 from .installation import DATA_DIRECTORY, install_package
 from .site import MOUNT_POINT
@@ -87,7 +89,13 @@ def owner_is_killed_in_resynchronization(trial: Trial) -> None:
 
 
 def drain_owner(trial: Trial) -> None:
-    trial.arbiter.run(f"holdfast node drain {trial.owner.number}")
+    with connected(seconds=PATIENCE_SECONDS) as client:
+        # No client could reclaim this open.
+        handle = client.open("handed-over", **VOLATILE)
+        handle.write(0, b"before")
+        trial.arbiter.run(f"holdfast node drain {trial.owner.number}")
+        trial.check(handle.read(0, 6) == b"before", "the connection has not moved with the volume")
+        handle.close()
     trial.expect_service()
     trial.site.await_owner(trial.standby)
     trial.expect_report(time.monotonic(), node(trial.owner), "drained")
