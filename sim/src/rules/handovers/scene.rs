@@ -114,7 +114,9 @@ impl Journal {
         client.perform(requests::lock(file_id, 0)).await?;
         let acknowledged_bytes = Arc::new(AtomicU64::new(0));
         let is_stopped = Arc::new(AtomicBool::new(false));
-        let (client, size, stop) = (client.clone(), acknowledged_bytes.clone(), is_stopped.clone());
+        let client = Arc::clone(client);
+        let size = Arc::clone(&acknowledged_bytes);
+        let stop = Arc::clone(&is_stopped);
         let mut random = run.random.fork();
         let writer = tokio::spawn(async move {
             for _ in (0..WRITES_MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
