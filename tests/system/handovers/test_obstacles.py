@@ -1,6 +1,7 @@
 """What cannot move gets the stop without a handover, and the administrator learns why."""
 
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -71,3 +72,36 @@ def test_a_node_in_a_user_namespace_says_once_that_nothing_moves(new_cluster):
     until("the node serves", lambda: "listening for clients" in cluster.log(1).read_text())
     assert cluster.stop(1) == 0
     assert cluster.log(1).read_text().count("this host does not let connections move") == 1
+
+
+def tamper_with_file(share, injection):
+    """Returns a handle whose node has these system calls on its file delayed or failed."""
+    cluster = share.cluster
+    # The writes to other shares are synced at once.
+    share.administer(
+        "share", "add", "ordinary", "--path=ordinary", "--create-directory", "--not-continuously-available"
+    )
+    handle = new_client("ordinary").connect(FLOATING_ADDRESS).open("held", **VOLATILE)
+    cluster.exits.callback(handle.client.drop)
+    command = ["strace", "--follow-forks", "--output=/dev/null", f"--trace-path={cluster.volume / 'ordinary/held'}"]
+    command += [f"--inject={injection}", f"--attach={cluster.processes[share.holder()].pid}"]
+    assert "attached" in spawn(cluster.exits, command, stderr=subprocess.PIPE, text=True).stderr.readline()
+    return handle
+
+
+def test_a_connection_whose_writes_cannot_be_synced_does_not_move(new_cluster):
+    share = FloatingShare(new_cluster(hosts=GuardedSwitch), Storage.SHARED, SHORT_GRACE)
+    tamper_with_file(share, "fsync,fdatasync:error=EIO").write(0, b"unsynced")
+    holder = share.holder()
+    drain = share.cluster.run(holder, "node", "drain", holder, "--wait", 5)
+    assert "its writes could not be synced" in drain.stderr and count_handovers(share.cluster) == 0
+
+
+def test_a_connection_moves_only_after_its_running_request(share):
+    handle = tamper_with_file(share, "ftruncate,pwrite64,pwritev,pwritev2:delay_enter=3s")
+    holder = share.holder()
+    writing = ThreadPoolExecutor().submit(handle.write, 0, b"slow")
+    drain = share.cluster.administer(holder, "node", "drain", holder)
+    assert "a request is still running" in drain.stderr and "Handed over 1 connection" in drain.stdout
+    writing.result()
+    assert handle.read(0, 4) == b"slow"
