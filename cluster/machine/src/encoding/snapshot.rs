@@ -213,7 +213,7 @@ impl ProtobufCodec for (WaitNumber, Arc<WaitingRequest>) {
     }
 }
 
-/// A file, and the number of its last change in a [`NameChangeHistory`].
+/// A file, and the number of its last change in a `NameChangeHistory`.
 impl ProtobufCodec for (FileKey, u64) {
     type Pb = pb::NameChange;
     fn to_pb(&self) -> pb::NameChange {
@@ -224,7 +224,7 @@ impl ProtobufCodec for (FileKey, u64) {
     }
 }
 
-/// A name, and the number of the change in a [`NameChangeHistory`] that has last given it to a file.
+/// A name, and the number of the change in a `NameChangeHistory` that has last given it to a file.
 impl ProtobufCodec for (NameDigest, u64) {
     type Pb = pb::AddedName;
     fn to_pb(&self) -> pb::AddedName {

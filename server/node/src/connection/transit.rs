@@ -142,7 +142,7 @@ impl Transit {
         self.detached.wait().await;
     }
 
-    /// Answers [`Connection::detach`]. False if the task still has to end the connection.
+    /// Answers `Connection::detach`. False if the task still has to end the connection.
     #[must_use]
     pub fn deliver(&self, stream: Option<DetachedStream>) -> bool {
         let sender = self.state.lock().stream_sender.take();
