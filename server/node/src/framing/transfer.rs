@@ -76,7 +76,7 @@ impl ConnectionParameters {
             dialect: Dialect(negotiated.dialect.try_into().ok()?),
             client_guid: Guid(negotiated.client_guid[..].try_into().ok()?),
             signing: signing_algorithm(negotiated.signing)?,
-            cipher: optional_cipher(negotiated.cipher)?,
+            cipher: negotiated.cipher.map(known_cipher).transpose().ok()?,
             capabilities: GlobalCapabilities(negotiated.capabilities),
             leasing: negotiated.leasing,
             persistent_handles: negotiated.persistent_handles,
@@ -109,7 +109,7 @@ impl SessionSecurity {
         let terms = SecurityTerms {
             dialect: Dialect(keys.dialect.try_into().ok()?),
             signing: signing_algorithm(keys.signing)?,
-            cipher: optional_cipher(keys.cipher)?,
+            cipher: keys.cipher.map(known_cipher).transpose().ok()?,
             encrypt_data: keys.encrypt_data,
         };
         let ciphers = match terms.cipher {
@@ -165,8 +165,9 @@ fn signing_algorithm(number: u32) -> Option<SigningAlgorithm> {
     SigningAlgorithm::from_wire(number.try_into().ok()?)
 }
 
-fn optional_cipher(number: Option<u32>) -> Option<Option<Cipher>> {
-    number.map_or(Some(None), |number| Cipher::from_wire(number.try_into().ok()?).map(Some))
+/// The error is the number that names no cipher.
+fn known_cipher(number: u32) -> Result<Cipher, u32> {
+    number.try_into().ok().and_then(Cipher::from_wire).ok_or(number)
 }
 
 fn secret<const N: usize>(bytes: &[u8]) -> Option<Secret<N>> {
